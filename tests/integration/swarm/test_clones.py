@@ -12,6 +12,7 @@ import os
 import random
 import re
 import shlex
+import shutil
 from unittest import mock
 
 import pytest
@@ -300,7 +301,7 @@ def test_a_stack_of_release_0_7_0_deploys_without_a_change(ann, old_client, is_i
 def test_local_values_that_release_0_7_0_has_deployed_are_not_replaced_by_older_ones(ann, old_client, choice):
     files = compose("env_file: ../web.env, secrets: [token]", "secrets: {token: {file: ../token}}")
     ann.commit({"deploy/compose.yaml": files["compose.yaml"]})
-    ann.write({"web.env": "KEY=first\nSAME=1\n", "token": "first"})
+    ann.write({"web.env": "KEY=first\nSAME=1\nREMOVED=1\n", "token": "first"})
     deploy = "deploy", "shop", "-f", "deploy/compose.yaml"
     ann.prefix = old_client
     ann.env("import", "--stack=shop", "-f", "deploy/compose.yaml")
@@ -311,17 +312,31 @@ def test_local_values_that_release_0_7_0_has_deployed_are_not_replaced_by_older_
     if choice != "unchanged":
         status, output = run(ann, ".", *deploy)
         assert status
-        assert "ADDED, KEY, token" in output
+        assert "ADDED, KEY, REMOVED, token" in output
         assert run(ann.clone("bob"), ".", *deploy)[0]
     if choice == "stored":
-        (ann.directory / "web.env").unlink()
-        (ann.directory / "token").unlink()
-        follow(ann, ".", "env", "export", "--stack=shop", ".")
+        follow(ann, ".", "env", "export", "--stack=shop", "../exported")
+        shutil.copytree(ann.directory / "../exported", ann.directory, dirs_exist_ok=True)
         assert not run(ann, ".", *deploy)[0]
         assert (ann.variables("web")["KEY"], ann.read("web", "/run/secrets/token")) == ("first", b"first")
     else:
+        if choice == "local":
+            follow(ann, ".", "env", "unset", "--stack=shop", "REMOVED")
         follow(ann, ".", *deploy)
         assert ann.containers() == before
+
+
+def test_a_service_of_release_0_7_0_gets_further_stored_files_from_a_clone_without_them(ann, old_client):
+    top = "secrets: {token: {file: ../token}}"
+    ann.commit({"deploy/compose.yaml": compose("env_file: ../web.env, secrets: [token]", top)["compose.yaml"]})
+    ann.write({"web.env": "KEY=first\n", "token": "first"})
+    ann.prefix = old_client
+    ann.env("import", "--stack=shop", "-f", "deploy/compose.yaml")
+    bob = ann.clone("bob")
+    ann.write({"deploy/compose.yaml": compose("user: root")["compose.yaml"]})
+    ann.deploy("shop")
+    assert not run(bob, ".", "deploy", "shop")[0]
+    assert (bob.variables("web")["KEY"], bob.read("web", "/run/secrets/token")) == ("first", b"first")
 
 
 def test_an_export_adds_no_file_without_an_author_to_a_project(ann, tmp_path):

@@ -10,15 +10,16 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from api.rules.references import files_of, is_version_of
 from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
-from api.types.values import Field, ServiceUses
+from api.types.values import ALL_NAMES, Field, ServiceUses, Use
 from cli.swarm.common import envfiles
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.values.checkout import Checkout
-from cli.swarm.deploy.values.fields import has_same_content, read_fields
+from cli.swarm.deploy.values.fields import FILES, has_same_content, read_fields
 from cli.swarm.deploy.values.requests import format_command
 from cli.swarm.deploy.values.stored import Key, describe_key
 
@@ -38,15 +39,16 @@ def refuse_older_values(
         changed = _find_changed_values(checkout, stack, uses[live.name], live)
         keys = {key for key in changed if not _is_chosen(checkout, key, revision.time)}
         if keys:
-            entries.append(f"{live.name}: would lose its value of {', '.join(sorted(map(describe_key, keys)))}")
+            entries.append(f"{live.name}: would get a change of {', '.join(sorted(map(describe_key, keys)))}")
             paths |= {os.path.relpath(checkout.root / file) for file, _ in keys}
     if entries:
+        names, export = sorted(paths), format_command("export", checkout.stack, "NEW_DIRECTORY")
         raise refusal(
-            ", because shoal 0.7.0 has deployed local values that the swarm does not store",
+            ", because shoal 0.7.0 has deployed local values that differ from the stored ones",
             entries,
-            f"To store them, run this in the clone that has deployed them: {checkout.format_import(sorted(paths))}",
-            "To use the stored values instead, remove these local files, and write them again: "
-            + format_command("export", checkout.stack, os.path.relpath(checkout.root)),
+            f"To keep the live values, run this in the clone that has deployed them: {checkout.format_import(names)}",
+            "An import removes nothing, so remove the variables that the local files lack with shoal env unset",
+            f"To use the stored values instead, run {export}, and copy {', '.join(names)} from there",
         )
 
 
@@ -68,19 +70,33 @@ def _find_changed_values(checkout: Checkout, stack: Stack, planned: ServiceUses,
     if not files:
         return
     spec = next(service.spec for service in stack.services if service.spec.name == live.name)
-    live_fields = read_fields(live)
     for use in planned.fields:
-        is_added = use.field is Field.ENV and (use.field, use.key) not in live_fields
-        if not is_added and not has_same_content(use, stack, spec, live):
-            yield from ((part.file, part.name) for part in use.parts if part.file in files)
-    lost = {name for field, name in live_fields.keys() - read_fields(spec).keys() if field is Field.ENV}
+        keys = [(part.file, part.name) for part in use.parts if part.file in files]
+        if not _has_field(live, use):
+            # The project may have added the field. Only a local env file can show that it was removed on purpose.
+            yield from ((file, name) for file, name in keys if name and (checkout.root / file).is_file())
+        elif not has_same_content(use, stack, spec, live):
+            yield from keys
+    lost = {name for field, name in read_fields(live).keys() - read_fields(spec).keys() if field is Field.ENV}
     for file in filter(checkout.stored.is_env_file, files):
         yield from ((file, name) for name in lost & envfiles.read_names(checkout.root / file))
 
 
+def _has_field(spec: ServiceSpec, use: Use) -> bool:
+    if use.field in FILES:
+        return any(kind == use.field.value and is_version_of(name, use.key) for kind, name in files_of(spec))
+    return (use.field, use.key) in read_fields(spec)
+
+
 def _list_locally_read_files(checkout: Checkout, planned: ServiceUses, recorded: ServiceUses | None) -> set[str]:
-    if recorded is None or recorded.unstored is not None:  # a later client has deployed the service
+    """Returns the stored files for which release 0.7.0 may have given the service the local ones."""
+    if recorded is None or recorded.unstored is not None or ALL_NAMES in recorded.deferred:
         return set()
     directory = Path(checkout.files[0]).parent
-    added = planned.read_files - recorded.read_files
-    return {file for file in added if not (checkout.root / file).is_relative_to(directory)}
+
+    def is_outside(file: str) -> bool:
+        return not (checkout.root / file).is_relative_to(directory)
+
+    if any(map(is_outside, recorded.read_files)):  # that client has found the project's root
+        return set()
+    return set(filter(is_outside, planned.read_files))
