@@ -41,7 +41,7 @@ class Membership(Record, frozen=True, kw_only=True):
     was_in_last_majority: bool = False
     """It is outdated, but only a minority of the members has served without it."""
     is_age_unknown: bool = False
-    """Release 0.7.0 has removed its service, and it has not served since."""
+    """Its service was removed without a record of the members, as by release 0.7.0. It has not served since."""
     given_up_at: int = 0
     """When the group last gave up a set. An older volume of the group that has no set is no member any more."""
 

@@ -134,7 +134,7 @@ def newest_first(sets: MemberSets) -> list[int]:
         member = sets[number]
         # Members of unknown age are not equals. Scaling down removes the highest numbers, so the lowest one probably
         # has the newest data, and comes first even if its node is down.
-        is_age_unknown = member.membership.is_age_unknown
+        is_age_unknown = member.membership.is_age_unknown and member.is_current
         return member.age, member.is_lost, is_age_unknown, not is_age_unknown and not member.is_reachable, number
 
     return sorted(sets, key=rank)

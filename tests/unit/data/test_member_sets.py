@@ -168,6 +168,13 @@ def test_the_members_of_a_service_that_0_7_0_has_removed_return_by_number(down, 
     assert not any(one.membership.is_age_unknown for one in record(service, sets, [1, 2, 3]))
 
 
+def test_among_outdated_members_of_a_service_that_0_7_0_has_removed_one_that_can_start_comes_first():
+    sets = record(make_service(1, ()), [replace(one, membership=None, is_replicated=True) for one in make_sets()])
+    service, nodes = make_service(1, (0,)), [NODES[0], make.node("n2", state=NodeState.DOWN), NODES[2]]
+    view = make_view(service, record(service, sets, [1]), nodes=nodes)
+    assert scaling.return_order(service, membersets.find(view, service), [1]) == [3, 2]
+
+
 def test_records_are_corrected_after_a_leader_of_release_0_7_0_has_kept_another_member():
     assert outdated(record(make_service(1, (0, 9, 9)), make_sets((5, 0, 0)), [1])) == {2, 3}
 
