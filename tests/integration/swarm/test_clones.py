@@ -326,17 +326,20 @@ def test_local_values_that_release_0_7_0_has_deployed_are_not_replaced_by_older_
         assert ann.containers() == before
 
 
-def test_a_service_of_release_0_7_0_gets_further_stored_files_from_a_clone_without_them(ann, old_client):
-    top = "secrets: {token: {file: ../token}}"
-    ann.commit({"deploy/compose.yaml": compose("env_file: ../web.env, secrets: [token]", top)["compose.yaml"]})
-    ann.write({"web.env": "KEY=first\n", "token": "first"})
+@pytest.mark.parametrize(("file", "has_local_file"), [("deploy/compose.yaml", False), ("deploy/prod.yaml", True)])
+def test_a_service_of_release_0_7_0_gets_further_stored_files(ann, old_client, file, has_local_file):
+    top = "secrets: {db: {file: ./db}, db_key: {file: ../key}}"
+    ann.commit({file: compose("env_file: ../web.env, secrets: [db, db_key]", top)["compose.yaml"], "deploy/db": "db"})
+    ann.write({"web.env": "KEY=first\n", "key": "first"})
     ann.prefix = old_client
-    ann.env("import", "--stack=shop", "-f", "deploy/compose.yaml")
+    ann.env("import", "--stack=shop", "-f", file)
     bob = ann.clone("bob")
-    ann.write({"deploy/compose.yaml": compose("user: root")["compose.yaml"]})
+    if has_local_file:
+        bob.write({"web.env": "KEY=outdated\n"})
+    ann.write({file: compose("secrets: [db]", top)["compose.yaml"]})
     ann.deploy("shop")
     assert not run(bob, ".", "deploy", "shop")[0]
-    assert (bob.variables("web")["KEY"], bob.read("web", "/run/secrets/token")) == ("first", b"first")
+    assert (bob.variables("web")["KEY"], bob.read("web", "/run/secrets/db_key")) == ("first", b"first")
 
 
 def test_an_export_adds_no_file_without_an_author_to_a_project(ann, tmp_path):

@@ -10,12 +10,13 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from api.rules.references import files_of, is_version_of
+from api.rules.references import files_of
 from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.values import ALL_NAMES, Field, ServiceUses, Use
 from cli.swarm.common import envfiles
-from cli.swarm.deploy.model import Stack
+from cli.swarm.common.compose import FILE_NAMES
+from cli.swarm.deploy.model import SOURCE, Stack
 from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.values.checkout import Checkout
@@ -46,7 +47,7 @@ def refuse_older_values(
         raise refusal(
             ", because shoal 0.7.0 has deployed local values that differ from the stored ones",
             entries,
-            f"To keep the live values, run this in the clone that has deployed them: {checkout.format_import(names)}",
+            f"If the local files have the live values, keep those: {checkout.format_import(names)}",
             "An import removes nothing, so remove the variables that the local files lack with shoal env unset",
             f"To use the stored values instead, run {export}, and copy {', '.join(names)} from there",
         )
@@ -66,13 +67,13 @@ def _is_chosen(checkout: Checkout, key: Key, deployed_at: str) -> bool:
 
 
 def _find_changed_values(checkout: Checkout, stack: Stack, planned: ServiceUses, live: ServiceSpec) -> Iterator[Key]:
-    files = _list_locally_read_files(checkout, planned, checkout.stored.uses.get(live.name))
+    files = _list_locally_read_files(checkout, live.name, planned)
     if not files:
         return
     spec = next(service.spec for service in stack.services if service.spec.name == live.name)
     for use in planned.fields:
         keys = [(part.file, part.name) for part in use.parts if part.file in files]
-        if not _has_field(live, use):
+        if not _has_field(live, use, stack):
             # The project may have added the field. Only a local env file can show that it was removed on purpose.
             yield from ((file, name) for file, name in keys if name and (checkout.root / file).is_file())
         elif not has_same_content(use, stack, spec, live):
@@ -82,21 +83,31 @@ def _find_changed_values(checkout: Checkout, stack: Stack, planned: ServiceUses,
         yield from ((file, name) for name in lost & envfiles.read_names(checkout.root / file))
 
 
-def _has_field(spec: ServiceSpec, use: Use) -> bool:
-    if use.field in FILES:
-        return any(kind == use.field.value and is_version_of(name, use.key) for kind, name in files_of(spec))
-    return (use.field, use.key) in read_fields(spec)
+def _has_field(spec: ServiceSpec, use: Use, stack: Stack) -> bool:
+    if use.field not in FILES:
+        return (use.field, use.key) in read_fields(spec)
+    planned = [file for file in stack.files if file.spec.labels.get(SOURCE) == use.key]
+    unversioned = {(file.kind, file.spec.name.rpartition("-")[0]) for file in planned}
+    return any((kind, name.rpartition("-")[0]) in unversioned for kind, name in files_of(spec))
 
 
-def _list_locally_read_files(checkout: Checkout, planned: ServiceUses, recorded: ServiceUses | None) -> set[str]:
+def _list_locally_read_files(checkout: Checkout, service: str, planned: ServiceUses) -> set[str]:
     """Returns the stored files for which release 0.7.0 may have given the service the local ones."""
-    if recorded is None or recorded.unstored is not None or ALL_NAMES in recorded.deferred:
+    records = {
+        name: uses
+        for name, uses in checkout.stored.uses.items()
+        if uses.unstored is None and ALL_NAMES not in uses.deferred
+    }
+    # That release took the nearest directory with a Compose file of a standard name for the project's root.
+    parents = [parent for parent in Path(checkout.files[0]).parents if checkout.root in parent.parents]
+    assumed_root = next((parent for parent in parents if any((parent / name).exists() for name in FILE_NAMES)), None)
+    if service not in records or assumed_root is None:
         return set()
-    directory = Path(checkout.files[0]).parent
 
     def is_outside(file: str) -> bool:
-        return not (checkout.root / file).is_relative_to(directory)
+        return not (checkout.root / file).is_relative_to(assumed_root)
 
-    if any(map(is_outside, recorded.read_files)):  # that client has found the project's root
+    # Without -f, it has found the right root, and has recorded such files.
+    if any(is_outside(file) for uses in records.values() for file in uses.read_files):
         return set()
     return set(filter(is_outside, planned.read_files))
