@@ -80,6 +80,8 @@ def test_an_installation_from_before_0_7_0_keeps_its_reserve(host):
         return int(host.lab.run("m1", "sh", "-c", CONTAINERS_LIMIT).stdout) >> 20
 
     assert (limit_after("rm"), limit_after("touch")) == (768, 682)
+    # A new daemon knows the health only after its first check, and the fixture expects a healthy database.
+    until(lambda: host.state("db")["Health"]["Status"] != "starting", what="the database's first health check")
 
 
 def test_a_fork_bomb_stops_at_its_own_limit_and_is_named(host):
