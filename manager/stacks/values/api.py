@@ -65,12 +65,11 @@ class ValuesApi:
         view, record = await self._read_record(stack)
         revisions = history.revisions_of_stack(view, stack)
         requested = next((stored for stored in revisions if stored.number == revision), None)
+        found = uses.of_present(record, revisions, history.present_specs(view, stack))
         if requested is not None:
-            found = uses.of_revision(record, requested)
+            found = uses.of_target(record, requested, found)
         elif revision:
             raise NotFound(f"{stack} has no revision {revision}")
-        else:
-            found = uses.of_present(record, revisions, history.present_specs(view, stack))
         directories = {} if revision else await _describe_directories(view, stack)
         return ValuesView(
             layout=record.layout, env_files=record.env_files, values=record.values, uses=found, directories=directories

@@ -16,6 +16,7 @@ from api.rules.rollbacks import may_keep
 from api.types.stacks import Result, StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.values import UNKNOWN_USES, CopyUse, EnvFileUse, Field, Move, Rename, ServiceUses, StackValues, Use
+from manager.stacks.values import legacy
 from manager.store.tables import encode
 
 USES_BYTES_MAX: Final = 100_000
@@ -34,6 +35,11 @@ def of_revision(record: StackValues, revision: StackRevision) -> dict[str, Servi
     return found
 
 
+def of_target(record: StackValues, target: StackRevision, known: Mapping[str, ServiceUses]) -> dict[str, ServiceUses]:
+    """Those with which a rollback puts the values into `target`. `known`: those of the present services."""
+    return legacy.with_locally_read_files(record, target, of_revision(record, target), known)
+
+
 def of_rollback(
     record: StackValues,
     target: StackRevision,
@@ -43,7 +49,7 @@ def of_rollback(
 ) -> dict[str, ServiceUses]:
     """Those of the target, and of the labels that the rollback keeps. Otherwise a new allow list or password would no
     longer reach a route. `known`: those of the `present` services. `changed`: the specs that the rollback sends."""
-    found = dict(of_revision(record, target))
+    found = of_target(record, target, known)
     final = {spec.name: spec for spec in (*present, *changed)}
     for recorded in target.services:
         labels = final.get(recorded.name, recorded).labels

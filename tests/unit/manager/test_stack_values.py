@@ -7,6 +7,7 @@ import pytest_asyncio
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
+from api.rules.specparts import with_container
 from api.types.labels import STACK_LABEL
 from api.types.stacks import LockBody, Origin, ResultBody, RevisionBody, StackRevision
 from api.types.values import EnvFileUse, Field, Layout, Move, Part, ServiceUses, StackValues, Use, Value, ValuesBody
@@ -145,6 +146,26 @@ def test_a_label_that_a_rollback_keeps_still_gets_new_values():
     found = of_rollback(record, target, known, [present], [restored])
     assert found["shop_web"].fields == [*uses_of("EARLIER")["shop_web"].fields, *of_kept]
     assert of_rollback(record, target, known, [present], [web(1)]) == uses_of("EARLIER")
+
+
+@pytest.mark.parametrize(
+    ("stored_at", "env", "recorded", "is_added"),
+    [
+        (1, ["KEY=old"], ServiceUses(), True),
+        (3, ["KEY=literal"], ServiceUses(), False),
+        (1, [], ServiceUses(), False),
+        (1, ["KEY=literal"], ServiceUses(env_files=[EnvFileUse(file="web.env")]), False),
+        (1, ["KEY=literal"], ServiceUses(unstored=[]), False),
+    ],
+    ids=["read locally", "stored later", "added later", "file recorded", "newer client"],
+)
+def test_a_rollback_knows_the_values_that_release_0_7_0_has_read_locally(stored_at, env, recorded, is_added):
+    spec = with_container(web(1), replace(web(1).task_template.container_spec, env=env))
+    target = StackRevision(id="shop/1", stack="shop", number=1, time=2, services=[spec], uses={"shop_web": recorded})
+    record = StackValues(id="shop", values=[Value(file="web.env", name="KEY", data=b"new", time=stored_at)])
+    use = Use(field=Field.ENV, key="KEY", parts=[Part(file="web.env", name="KEY")])
+    found = of_rollback(record, target, {"shop_web": ServiceUses(fields=[use], unstored=[])}, [web(2)], [spec])
+    assert found["shop_web"].fields == ([use] if is_added else [])
 
 
 async def test_a_moved_file_keeps_its_versions_and_older_revisions_follow(swarm):
