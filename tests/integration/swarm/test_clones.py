@@ -326,6 +326,48 @@ def test_local_values_that_release_0_7_0_has_deployed_are_not_replaced_by_older_
         assert ann.containers() == before
 
 
+def deploy_local_values(ann, old_client, local_env):
+    """Release 0.7.0 stores the values, and then deploys the local ones. Returns the command."""
+    files = compose("env_file: ../web.env, secrets: [token]", "secrets: {token: {file: ../token}}")
+    ann.commit({"deploy/compose.yaml": files["compose.yaml"]})
+    ann.write({"web.env": "KEY=first\nOTHER=1\n", "token": "first"})
+    deploy = "deploy", "shop", "-f", "deploy/compose.yaml"
+    ann.prefix = old_client
+    ann.env("import", "--stack=shop", "-f", "deploy/compose.yaml")
+    ann.write({"web.env": local_env})
+    ann.command(*deploy)
+    ann.prefix = []
+    return deploy
+
+
+@pytest.mark.parametrize(
+    ("local_env", "change"),
+    [("KEY=first\nOTHER=1\n", ""), ("KEY=first\n", "OTHER"), ("KEY=first\nOTHER=1\nADDED=1\n", "ADDED")],
+    ids=["unchanged", "removed", "added"],
+)
+def test_a_new_clone_keeps_the_variables_that_release_0_7_0_has_deployed(ann, old_client, local_env, change):
+    deploy = deploy_local_values(ann, old_client, local_env)
+    bob, before = ann.clone("bob"), ann.containers()
+    status, output = run(bob, ".", *deploy)
+    assert (bool(status), ann.containers()) == (bool(change), before)
+    if change:
+        assert f"would get a change of {change}" in output
+        follow(bob, ".", "env", "export", "--stack=shop", "../exported")
+        shutil.copytree(bob.directory / "../exported", bob.directory, dirs_exist_ok=True)
+        assert not run(bob, ".", *deploy)[0]
+
+
+def test_a_rollback_to_local_values_of_release_0_7_0_keeps_the_stored_ones(ann, old_client):
+    deploy = deploy_local_values(ann, old_client, "KEY=first\nOTHER=1\n")
+    ann.replace("deploy/compose.yaml", "env_file:", "labels: [version=2], env_file:")
+    assert not run(ann, ".", *deploy)[0]
+    follow(ann, ".", "env", "set", "--stack=shop", "KEY=rotated", "token=rotated")
+    follow(ann, ".", "rollback", "shop", "1")
+    assert (ann.variables("web")["KEY"], ann.read("web", "/run/secrets/token")) == ("rotated", b"rotated")
+    follow(ann, ".", "env", "set", "--stack=shop", "KEY=third")
+    assert ann.variables("web")["KEY"] == "third"
+
+
 @pytest.mark.parametrize(("file", "has_local_file"), [("deploy/compose.yaml", False), ("deploy/prod.yaml", True)])
 def test_a_service_of_release_0_7_0_gets_further_stored_files(ann, old_client, file, has_local_file):
     top = "secrets: {db: {file: ./db}, db_key: {file: ../key}}"

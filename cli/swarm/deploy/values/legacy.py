@@ -71,16 +71,20 @@ def _find_changed_values(checkout: Checkout, stack: Stack, planned: ServiceUses,
     if not files:
         return
     spec = next(service.spec for service in stack.services if service.spec.name == live.name)
+    local = {file for file in files if (checkout.root / file).is_file()}
+    in_use = {part.file for use in planned.fields if _has_field(live, use, stack) for part in use.parts}
     for use in planned.fields:
         keys = [(part.file, part.name) for part in use.parts if part.file in files]
         if not _has_field(live, use, stack):
-            # The project may have added the field. Only a local env file can show that it was removed on purpose.
-            yield from ((file, name) for file, name in keys if name and (checkout.root / file).is_file())
+            # A variable may have been removed from the local file, unless the whole file is new to the service.
+            yield from ((file, name) for file, name in keys if name and file in local | in_use)
         elif not has_same_content(use, stack, spec, live):
             yield from keys
     lost = {name for field, name in read_fields(live).keys() - read_fields(spec).keys() if field is Field.ENV}
     for file in filter(checkout.stored.is_env_file, files):
-        yield from ((file, name) for name in lost & envfiles.read_names(checkout.root / file))
+        # Without the local file, nothing shows that a variable has not come from it.
+        names = lost & envfiles.read_names(checkout.root / file) if file in local else lost
+        yield from ((file, name) for name in names)
 
 
 def _has_field(spec: ServiceSpec, use: Use, stack: Stack) -> bool:
