@@ -149,21 +149,24 @@ def test_a_label_that_a_rollback_keeps_still_gets_new_values():
 
 
 @pytest.mark.parametrize(
-    ("stored_at", "env", "recorded", "is_added"),
+    ("compose_file", "env_file", "env", "unstored", "is_added"),
     [
-        (1, ["KEY=old"], ServiceUses(), True),
-        (3, ["KEY=literal"], ServiceUses(), False),
-        (1, [], ServiceUses(), False),
-        (1, ["KEY=literal"], ServiceUses(env_files=[EnvFileUse(file="web.env")]), False),
-        (1, ["KEY=literal"], ServiceUses(unstored=[]), False),
+        ("deploy/compose.yaml", "web.env", ["KEY=old"], None, True),
+        ("deploy/compose.yaml", "web.env", ["KEY=literal"], None, False),
+        ("deploy/compose.yaml", "web.env", [], None, False),
+        ("deploy/compose.yaml", "deploy/web.env", ["KEY=old"], None, False),
+        ("compose.yaml", "web.env", ["KEY=old"], None, False),
+        ("deploy/compose.yaml", "web.env", ["KEY=old"], [], False),
     ],
-    ids=["read locally", "stored later", "added later", "file recorded", "newer client"],
+    ids=["read locally", "literal", "added later", "beside the Compose file", "right root", "newer client"],
 )
-def test_a_rollback_knows_the_values_that_release_0_7_0_has_read_locally(stored_at, env, recorded, is_added):
+def test_a_rollback_knows_what_release_0_7_0_has_read_locally(compose_file, env_file, env, unstored, is_added):
     spec = with_container(web(1), replace(web(1).task_template.container_spec, env=env))
-    target = StackRevision(id="shop/1", stack="shop", number=1, time=2, services=[spec], uses={"shop_web": recorded})
-    record = StackValues(id="shop", values=[Value(file="web.env", name="KEY", data=b"new", time=stored_at)])
-    use = Use(field=Field.ENV, key="KEY", parts=[Part(file="web.env", name="KEY")])
+    recorded, origin = {"shop_web": ServiceUses(unstored=unstored)}, Origin(files=["compose.yaml"])
+    target = StackRevision(id="shop/1", stack="shop", number=1, services=[spec], uses=recorded, origin=origin)
+    values = [Value(file=env_file, name="KEY", data=data) for data in (b"old", b"new")]
+    record = StackValues(id="shop", layout=Layout(files=[compose_file]), values=values)
+    use = Use(field=Field.ENV, key="KEY", parts=[Part(file=env_file, name="KEY")])
     found = of_rollback(record, target, {"shop_web": ServiceUses(fields=[use], unstored=[])}, [web(2)], [spec])
     assert found["shop_web"].fields == ([use] if is_added else [])
 
