@@ -352,6 +352,8 @@ def test_a_new_clone_keeps_the_variables_that_release_0_7_0_has_deployed(ann, ol
     assert (bool(status), ann.containers()) == (bool(change), before)
     if change:
         assert f"would get a change of {change}" in output
+        assert "shoal env import" not in output
+        assert not run(bob, ".", "deploy", "shop", "--dry-run")[0], "release 0.7.0 accepts this command"
         follow(bob, ".", "env", "export", "--stack=shop", "../exported")
         shutil.copytree(bob.directory / "../exported", bob.directory, dirs_exist_ok=True)
         assert not run(bob, ".", *deploy)[0]

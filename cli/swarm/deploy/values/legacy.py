@@ -26,7 +26,7 @@ from cli.swarm.deploy.values.stored import Key, describe_key
 
 
 def refuse_older_values(
-    checkout: Checkout, stack: Stack, uses: Mapping[str, ServiceUses], history: StackHistory
+    checkout: Checkout, stack: Stack, uses: Mapping[str, ServiceUses], history: StackHistory, *, has_file_flag: bool
 ) -> None:
     """Raises InvalidArgument."""
     revision = find_live(history)
@@ -37,18 +37,23 @@ def refuse_older_values(
     for live in history.present:
         if live.name not in uses:
             continue
-        changed = _find_changed_values(checkout, stack, uses[live.name], live)
+        changed = _find_changed_values(checkout, stack, uses[live.name], live, has_file_flag=has_file_flag)
         keys = {key for key in changed if not _is_chosen(checkout, key, revision.time)}
         if keys:
             entries.append(f"{live.name}: would get a change of {', '.join(sorted(map(describe_key, keys)))}")
             paths |= {os.path.relpath(checkout.root / file) for file, _ in keys}
     if entries:
         names, export = sorted(paths), format_command("export", checkout.stack, "NEW_DIRECTORY")
-        raise refusal(
-            ", because shoal 0.7.0 has deployed local values that differ from the stored ones",
-            entries,
+        keep_live_values = [
             f"If the local files have the live values, keep those: {checkout.format_import(names)}",
             "An import removes nothing, so remove the variables that the local files lack with shoal env unset",
+        ]
+        if not all(map(os.path.isfile, names)):
+            keep_live_values = ["To keep the live values, deploy once from the clone that has deployed them"]
+        raise refusal(
+            ", because shoal 0.7.0 has deployed local values, which can differ from the stored ones",
+            entries,
+            *keep_live_values,
             f"To use the stored values instead, run {export}, and copy {', '.join(names)} from there",
         )
 
@@ -66,24 +71,28 @@ def _is_chosen(checkout: Checkout, key: Key, deployed_at: str) -> bool:
     return (checkout.read_env_file(path) or {}).get(name) == data.decode()
 
 
-def _find_changed_values(checkout: Checkout, stack: Stack, planned: ServiceUses, live: ServiceSpec) -> Iterator[Key]:
+def _find_changed_values(
+    checkout: Checkout, stack: Stack, planned: ServiceUses, live: ServiceSpec, *, has_file_flag: bool
+) -> Iterator[Key]:
     files = _list_locally_read_files(checkout, live.name, planned)
     if not files:
         return
     spec = next(service.spec for service in stack.services if service.spec.name == live.name)
     local = {file for file in files if (checkout.root / file).is_file()}
+    # Without the local file, the project's own changes look like those of that file. With -f, release 0.7.0 has refused
+    # such a clone in any case. Without -f, it has deployed the stored values.
+    missing = files - local if has_file_flag else set()
     in_use = {part.file for use in planned.fields if _has_field(live, use, stack) for part in use.parts}
     for use in planned.fields:
         keys = [(part.file, part.name) for part in use.parts if part.file in files]
         if not _has_field(live, use, stack):
             # A variable may have been removed from the local file, unless the whole file is new to the service.
-            yield from ((file, name) for file, name in keys if name and file in local | in_use)
+            yield from ((file, name) for file, name in keys if name and file in local | (missing & in_use))
         elif not has_same_content(use, stack, spec, live):
             yield from keys
     lost = {name for field, name in read_fields(live).keys() - read_fields(spec).keys() if field is Field.ENV}
     for file in filter(checkout.stored.is_env_file, files):
-        # Without the local file, nothing shows that a variable has not come from it.
-        names = lost & envfiles.read_names(checkout.root / file) if file in local else lost
+        names = lost if file in missing else lost & envfiles.read_names(checkout.root / file)
         yield from ((file, name) for name in names)
 
 

@@ -49,6 +49,7 @@ class Reader:
         """The copied files that not every user can read any more."""
         self.lost_files: list[str] = []
         """The private files that the services lose from copied directories."""
+        self._has_file_flag = bool(args.file)
         layout = stored.layout
         root = find_root(stored, args.file)
         if stored.is_admin:  # the managers check the grants of other clients
@@ -169,7 +170,7 @@ class Reader:
                 f"Store the right one with shoal env set {hand_set[0][1]}, and deploy again. shoal env get prints the "
                 "stored value, and docker service inspect the live one",
             )
-        legacy.refuse_older_values(self.checkout, stack, uses, history)
+        legacy.refuse_older_values(self.checkout, stack, uses, history, has_file_flag=self._has_file_flag)
         self._note_pending(history, uses)
         self.notes += renames.describe_older_files(self.stored, uses)
         self.notes += renames.describe_unused_files(self.checkout, stack, uses)
