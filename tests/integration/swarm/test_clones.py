@@ -297,18 +297,25 @@ def test_a_stack_of_release_0_7_0_deploys_without_a_change(ann, old_client, is_i
     assert "nothing would change" in ann.deploy(REMOTE, "--dry-run")
 
 
-@pytest.mark.parametrize("choice", ["unchanged", "local", "stored"])
-def test_local_values_that_release_0_7_0_has_deployed_are_not_replaced_by_older_ones(ann, old_client, choice):
+def deploy_local_values(ann, old_client, local_files):
+    """Release 0.7.0 stores the values, and then deploys with these changed local files. Returns the command."""
     files = compose("env_file: ../web.env, secrets: [token]", "secrets: {token: {file: ../token}}")
     ann.commit({"deploy/compose.yaml": files["compose.yaml"]})
     ann.write({"web.env": "KEY=first\nSAME=1\nREMOVED=1\n", "token": "first"})
     deploy = "deploy", "shop", "-f", "deploy/compose.yaml"
     ann.prefix = old_client
     ann.env("import", "--stack=shop", "-f", "deploy/compose.yaml")
-    if choice != "unchanged":
-        ann.write({"web.env": "KEY=rotated\nSAME=1\nADDED=1\n", "token": "rotated"})
+    ann.write(local_files)
     ann.command(*deploy)
-    ann.prefix, before = [], ann.containers()
+    ann.prefix = []
+    return deploy
+
+
+@pytest.mark.parametrize("choice", ["unchanged", "local", "stored"])
+def test_local_values_that_release_0_7_0_has_deployed_are_not_replaced_by_older_ones(ann, old_client, choice):
+    rotated = {"web.env": "KEY=rotated\nSAME=1\nADDED=1\n", "token": "rotated"}
+    deploy = deploy_local_values(ann, old_client, {} if choice == "unchanged" else rotated)
+    before = ann.containers()
     if choice != "unchanged":
         status, output = run(ann, ".", *deploy)
         assert status
@@ -326,27 +333,13 @@ def test_local_values_that_release_0_7_0_has_deployed_are_not_replaced_by_older_
         assert ann.containers() == before
 
 
-def deploy_local_values(ann, old_client, local_env):
-    """Release 0.7.0 stores the values, and then deploys the local ones. Returns the command."""
-    files = compose("env_file: ../web.env, secrets: [token]", "secrets: {token: {file: ../token}}")
-    ann.commit({"deploy/compose.yaml": files["compose.yaml"]})
-    ann.write({"web.env": "KEY=first\nOTHER=1\n", "token": "first"})
-    deploy = "deploy", "shop", "-f", "deploy/compose.yaml"
-    ann.prefix = old_client
-    ann.env("import", "--stack=shop", "-f", "deploy/compose.yaml")
-    ann.write({"web.env": local_env})
-    ann.command(*deploy)
-    ann.prefix = []
-    return deploy
-
-
 @pytest.mark.parametrize(
     ("local_env", "change"),
-    [("KEY=first\nOTHER=1\n", ""), ("KEY=first\n", "OTHER"), ("KEY=first\nOTHER=1\nADDED=1\n", "ADDED")],
+    [("REMOVED=1\n", ""), ("", "REMOVED"), ("REMOVED=1\nADDED=1\n", "ADDED")],
     ids=["unchanged", "removed", "added"],
 )
 def test_a_new_clone_keeps_the_variables_that_release_0_7_0_has_deployed(ann, old_client, local_env, change):
-    deploy = deploy_local_values(ann, old_client, local_env)
+    deploy = deploy_local_values(ann, old_client, {"web.env": f"KEY=first\nSAME=1\n{local_env}"})
     bob, before = ann.clone("bob"), ann.containers()
     status, output = run(bob, ".", *deploy)
     assert (bool(status), ann.containers()) == (bool(change), before)
@@ -360,7 +353,7 @@ def test_a_new_clone_keeps_the_variables_that_release_0_7_0_has_deployed(ann, ol
 
 
 def test_a_rollback_to_local_values_of_release_0_7_0_keeps_the_stored_ones(ann, old_client):
-    deploy = deploy_local_values(ann, old_client, "KEY=first\nOTHER=1\n")
+    deploy = deploy_local_values(ann, old_client, {})
     ann.replace("deploy/compose.yaml", "env_file:", "labels: [version=2], env_file:")
     assert not run(ann, ".", *deploy)[0]
     follow(ann, ".", "env", "set", "--stack=shop", "KEY=rotated", "token=rotated")
