@@ -17,10 +17,12 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from api.types.accesslog import AccessEntry, AccessQuery
 from api.types.dataplane import OverlayService, OverlayTask
 from api.types.httpproxy import HostCertificate, HttpBackend, HttpListeners, HttpRoute
 from lab.paths import TOOLS
 from manager.httpproxy import x509
+from tests.support.waiting import eventually
 from worker.engine.networks.httpproxy import config, supervisor
 from worker.engine.networks.httpproxy.logfiles import LogFiles
 from worker.engine.networks.httpproxy.supervisor import Assignment, HttpProxy
@@ -104,6 +106,22 @@ class Node:
 
     async def status(self, url: str, *options: str) -> int:
         return int((await self.curl(url, *options)).rpartition(" ")[2])
+
+    async def read_whole_log(self, url: str, count: int) -> list[AccessEntry]:
+        """The entries of `count` requests, and any duplicates, sorted by path and status.
+
+        Each thread of HAProxy logs a request after it has sent the response. So another thread can log the client's
+        next request first. A further request to `url` gives duplicates the time to arrive.
+        """
+        await self.curl(f"{url}/last")
+
+        def is_complete() -> bool:
+            paths = [entry.path for entry in self.access_log.read(AccessQuery()).entries]
+            return "/last" in paths and len(paths) > count
+
+        await eventually(is_complete)
+        entries = [entry for entry in self.access_log.read(AccessQuery()).entries if entry.path != "/last"]
+        return sorted(entries, key=lambda entry: (entry.path, entry.status))
 
     async def chromium(self, url: str) -> str:
         """The document, once it is idle."""

@@ -95,21 +95,22 @@ def test_each_request_is_logged_once_with_its_task_and_reason(run: Run) -> None:
             await node.curl(URL + url, "-d", "a=1")
         for url in ("http://empty.test/", "http://other.test/", "http://shop.test/", "https://other.test/"):
             await node.curl(url)
-        entries = await logged(node, 8)
-        assert [(e.service_id, e.method, e.path, e.status, e.task, e.reason) for e in entries[:7]] == [
+        handshake, *entries = await node.read_whole_log(URL, 8)
+        assert [(e.service_id, e.method, e.path, e.status, e.task, e.reason) for e in entries] == [
+            ("shop", "GET", "/", 308, "", "redirected to HTTPS"),
+            ("", "GET", "/", 404, "", "no route for this host and path"),
+            ("empty", "GET", "/", 503, "", "no task is running and healthy"),
             ("shop", "GET", "/a", 200, "shop.2", ""),
             ("shop", "POST", "/b", 200, "shop.2", ""),
             ("shop", "POST", "/closed", 503, "shop.2", "no task accepted the connection"),
             ("shop", "POST", "/small", 413, "", "the body exceeds the limit"),
-            ("empty", "GET", "/", 503, "", "no task is running and healthy"),
-            ("", "GET", "/", 404, "", "no route for this host and path"),
-            ("shop", "GET", "/", 308, "", "redirected to HTTPS"),
         ]
-        assert "handshake" in entries[7].reason
-        assert {entry.client for entry in entries} == {"127.0.0.1"}
-        assert entries[0].host == "shop.test"
-        assert entries[0].user_agent == 'café\t"1"'
-        assert entries[0].sent_bytes > 0
+        assert "handshake" in handshake.reason
+        assert {entry.client for entry in (handshake, *entries)} == {"127.0.0.1"}
+        (page,) = [entry for entry in entries if entry.path == "/a"]
+        assert page.host == "shop.test"
+        assert page.user_agent == 'café\t"1"'
+        assert page.sent_bytes > 0
         assert [entry.path for entry in await logged(node, 1, service_ids=["empty"])] == ["/"]
 
     run(test)
@@ -127,10 +128,8 @@ def test_a_post_without_a_response_is_logged_once(run: Run) -> None:
             await node.curl(f"{URL}/slow", "-d", "a=1", "-m", "1")
             node.release.set()
             await logged(node, 3)
-        await node.curl(f"{URL}/last")
-        await eventually(lambda: node.access_log.read(AccessQuery(tail=1)).entries[0].path == "/last")
-        entries = await logged(node, 4)
-        assert [entry.path for entry in entries] == ["/a", "/crash", "/slow", "/last"]
+        entries = await node.read_whole_log(URL, 3)
+        assert [entry.path for entry in entries] == ["/a", "/crash", "/slow"]
         assert (entries[1].status, entries[1].reason) == (502, "the task closed the connection without a response")
 
     run(test)

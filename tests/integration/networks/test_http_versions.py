@@ -14,7 +14,6 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from api.types.accesslog import AccessQuery
 from api.types.dataplane import OverlayService
 from api.types.httpproxy import ForwardAuth, HttpPolicy, HttpUsers, RateLimit
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
@@ -85,11 +84,10 @@ async def ask_proxy(node: Node, command: str) -> str:
         return await api.request(command)
 
 
-async def logged_statuses(node: Node) -> list[int]:
-    """Of all requests so far."""
-    await node.curl(f"{URL}/last")
-    await eventually(lambda: any(entry.path == "/last" for entry in node.access_log.read(AccessQuery()).entries))
-    return [entry.status for entry in node.access_log.read(AccessQuery()).entries if entry.path != "/last"]
+async def assert_logged(node: Node, *requests: tuple[str, int]) -> None:
+    """`requests`: the path and the status of all requests so far."""
+    entries = await node.read_whole_log(URL, len(requests))
+    assert [(entry.path, entry.status) for entry in entries] == sorted(requests)
 
 
 def test_a_static_file_comes_from_the_other_version(run: Run) -> None:
@@ -124,7 +122,7 @@ def test_a_page_in_place_of_a_static_file_is_a_miss(run: Run) -> None:
             assert await get("/v1.js?page") == "11 200 []"
             assert await get("/gone.js?page") == "page 200 [no-store]"
             assert await get("/gone.js") == "not here 404 [no-store]"
-            assert await logged_statuses(node) == [200, 200, 404]
+            await assert_logged(node, ("/v1.js", 200), ("/gone.js", 200), ("/gone.js", 404))
             asked.clear()
             assert await get("/v1.js?page", "-HAccept: text/html,*/*") == "page 200 [no-store]"
             assert await get("/about?page") == "page 200 [max-age=60]"
@@ -152,9 +150,8 @@ def test_only_static_files_are_repeated_and_a_missing_one_counts_once(run: Run) 
             assert await node.curl(f"{URL}/gone.js", "-HX-Shoal-Request: a") == "not here 404"
             assert sorted(VERSIONS[task] for task in asked) == [1, 2]
             assert await count_ok(node, f"{URL}/v2.js?[1-6]") == 6
-            await node.curl(f"{URL}/last")
-            await eventually(lambda: any(e.path == "/last" for e in node.access_log.read(AccessQuery()).entries))
-            entries = node.access_log.read(AccessQuery()).entries[len(others) : -1]
+            entries = await node.read_whole_log(URL, len(others) + 7)
+            entries = [entry for entry in entries if entry.method == "GET" and entry.path.endswith(".js")]
             assert [(entry.path, entry.status, entry.task, entry.client) for entry in entries] == [
                 ("/gone.js", 404, f"shop.{asked[1]}", "127.0.0.1"),
                 *[("/v2.js", 200, "shop.21", "127.0.0.1")] * 6,
@@ -267,7 +264,7 @@ def test_a_request_with_a_body_has_one_try_and_is_logged(run: Run) -> None:
                     assert output == "not here 404" * 5
             assert asked == [21] * 20
             assert not await ask_proxy(node, f"show map {secondtry.MISSES}")
-            assert await logged_statuses(node) == [404] * 20
+            await assert_logged(node, *[("/v1.js", 404)] * 20)
             assert await node.curl(f"{URL}/v1.js", "-HContent-Length: 0") == "11 200"
 
     run(test)
@@ -308,6 +305,6 @@ def test_forward_authentication_keeps_its_new_cookie_and_its_refusal(run: Run) -
             assert await node.status(f"{URL}/v1.js", "-b", "session=unknown") == 404
             assert await node.curl(f"{URL}/v1.js", "-b", "session=valid") == "11 200"
             assert (sessions, asked) == (["expiring", "unknown", "valid", "valid"], [21, 21, 11])
-            assert await logged_statuses(node) == [404, 404, 200]
+            await assert_logged(node, ("/v1.js", 404), ("/v1.js", 404), ("/v1.js", 200))
 
     run(test)
