@@ -111,7 +111,7 @@ class Node:
         """The entries of `count` requests, and any duplicates, sorted by path and status.
 
         Each thread of HAProxy logs a request after it has sent the response. So another thread can log the client's
-        next request first. A further request to `url` gives duplicates the time to arrive.
+        next request first. A further request to `url` gives duplicates time to arrive.
         """
         await self.curl(f"{url}/last")
 

@@ -157,7 +157,7 @@ def requests(site: Site) -> Iterator[tuple[str, str, dict[str, Any]]]:
     for route in READERS:
         path = route.removeprefix("GET ")
         if path == "/events":
-            # With the fraction, because the exec with the planted value can be less than a second old.
+            # Keep the fractional seconds, because the exec with the planted value can be less than a second old.
             yield route, path, {"since": 1, "until": f"{time.time():.9f}"}
         elif path == "/swarm/rates":
             yield route, path, {"service": "it"}

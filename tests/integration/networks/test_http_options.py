@@ -528,6 +528,6 @@ def test_chromium_logs_in_and_gets_a_compressed_page(run: Run, tmp_path: Path) -
             await node.apply(await labelled(options, 2), await labelled({}, 5, name="auth"))
             assert "z" * 5000 in await node.chromium("https://ann:secret@shop.test/text?size=5000")
         entries = [entry for entry in await logged(node, 3) if entry.path == "/text"]
-        assert [entry.status for entry in entries] == [401, 302, 200]
+        assert sorted(entry.status for entry in entries) == [200, 302, 401]
 
     run(test)

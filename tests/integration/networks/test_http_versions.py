@@ -151,6 +151,7 @@ def test_only_static_files_are_repeated_and_a_missing_one_counts_once(run: Run) 
             assert sorted(VERSIONS[task] for task in asked) == [1, 2]
             assert await count_ok(node, f"{URL}/v2.js?[1-6]") == 6
             entries = await node.read_whole_log(URL, len(others) + 7)
+            assert len(entries) == len(others) + 7
             entries = [entry for entry in entries if entry.method == "GET" and entry.path.endswith(".js")]
             assert [(entry.path, entry.status, entry.task, entry.client) for entry in entries] == [
                 ("/gone.js", 404, f"shop.{asked[1]}", "127.0.0.1"),
