@@ -26,7 +26,6 @@ PAUSE_LIMIT_S = TTL_S + 20
 REPAIR_LIMIT_S = PAUSE_LIMIT_S + 40
 """If the new primary has much WAL to replay, or no standby until one is rewound."""
 VOLUMES = "/var/lib/shoal/volumes"
-REFERENCE = "docs/reference/postgres-ha.md"
 
 
 def deploy(owner):
@@ -115,23 +114,6 @@ def free_the_disk_after_the_failover(cluster, primary):
     )
     cluster.wait_for_writes()
     run_on_host(cluster.lab, primary, f"rm {VOLUMES}/filler")
-    repair_after_a_failed_rewind(cluster, primary)
-
-
-def repair_after_a_failed_rewind(cluster, host):
-    """A rewind that has begun before the disk was freed can fail. The manual then asks for a new copy."""
-
-    def find_outcome():
-        if cluster.query(host, "SELECT status FROM pg_stat_wal_receiver") == ["streaming"]:
-            return "streaming"
-        container = cluster.find_container(host)
-        logs = cluster.lab.run(host, "sh", "-c", f"docker -H unix:///run/shoal/shoal.sock logs {container} 2>&1").stdout
-        return "failed" if "Failed to rewind" in logs else None
-
-    if until(find_outcome, what="the former primary's rewind", timeout_s=RECOVERY_DEADLINE_S, interval_s=2) == "failed":
-        member = cluster.lab.docker(host, "exec", cluster.find_container(host), "hostname").strip()
-        command = read_commands(REFERENCE, "Repair a member")[0].strip()
-        cluster.owner.run(f"{command.replace('db-2', member)} --force")
 
 
 def crash_the_primary(cluster, primary):

@@ -25,6 +25,7 @@ def run(tmp_path):
         (tmp_path / "run/secrets" / name).write_text("secret\n")
 
     def run(script, *arguments, **programs):
+        programs["is-disk-full"] = (EXAMPLE / "bin/is-disk-full").read_text()
         for name, code in programs.items():
             (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{code}\n")
             (tmp_path / "bin" / name).chmod(0o755)
@@ -64,6 +65,26 @@ def test_a_primary_hands_over_once_each_time_that_its_disk_fills(run):
     assert not hands_over(0)
     assert not hands_over(100_000)
     assert hands_over(0)
+
+
+@pytest.mark.parametrize(
+    ("free_kb", "argument", "expected"),
+    [
+        (16_384, "-D", ["left", "rewound"]),
+        (16_383, "-D", ["left", "the rewind waits for free disk space", "freed", "ended the task"]),
+        (0, "--help", ["rewound"]),
+    ],
+)
+def test_a_rewind_does_not_begin_on_a_full_disk(run, tmp_path, free_kb, argument, expected):
+    (tmp_path / "free").write_text(f"{free_kb}\n")
+    programs = {
+        "df": "echo Avail; cat free",
+        "sleep": "echo freed; echo 100000 >free",
+        "pkill": "echo ended the task",
+        "pg_rewind": "echo rewound",
+        "leave-before-repair": "echo left",
+    }
+    assert run("bin/rewind-member", argument, **programs).stdout.splitlines() == expected
 
 
 def test_a_standby_is_not_restarted_because_its_primary_keeps_crashing(run, tmp_path):
