@@ -125,10 +125,18 @@ class Site:
 
     def crash(self, service: str) -> None:
         """From outside, because `docker kill` would turn the restart policy off."""
-        pid = self.project.docker("inspect", "--format={{.State.Pid}}", self.find_container(service)).strip()
-        assert int(pid) > 1
+        container = self.find_container(service)
+
+        def read_pid() -> int:
+            """0 if the container has ended, or was removed."""
+            response = Api(self.lab.socket("m1"), version="1.44")("GET", f"/containers/{container}/json")
+            return 0 if response.status == 404 else int(response.value["State"]["Pid"])
+
+        pid = read_pid()
+        assert pid > 1
         self.lab.run("m1", "sh", "-c", f"kill -9 {pid}").check_returncode()
-        until(lambda: self.lab.run("m1", "test", "-e", f"/proc/{pid}").returncode != 0, what=f"{service} to end")
+        # dockerd lists a container as running for a moment after its process has gone.
+        until(lambda: read_pid() != pid, what=f"the engine to notice the end of {service}")
 
     def fetch(self, path: str) -> str | None:
         url = f"http://{self.lab.host('m1').address}:8080/{path}"
