@@ -19,6 +19,7 @@ from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from api.types.volumeviews import BackupBody, PathsBody
 from daemon.features.volumes.api import PATHS_MAX, VolumeApi
+from daemon.features.volumes.listing import snapshot_time_text
 from daemon.site.repository import SiteRepository
 from manager.data.failedbackups import describe_skipped, without_failed
 from manager.labels.volumelabels import inherits_repository
@@ -359,7 +360,7 @@ class SiteVolumes:
                 node=new.node_name(item.node_id),
                 state=item.state,
                 snapshot=item.source.snapshot.id if item.source is not None else "",
-                time=time_text(item.source.snapshot.time) if item.source is not None else "",
+                time=snapshot_time_text(item.source.snapshot) if item.source is not None else "",
                 message=item.message,
             )
             for item in sorted(self._items, key=lambda item: item.place.name)

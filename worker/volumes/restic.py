@@ -181,7 +181,9 @@ class Restic:
 
         `--force` reads every file: otherwise restic takes the content of the last snapshot where the attributes match.
         """
-        time = f"{datetime.fromtimestamp(contents.time // NS, UTC):%Y-%m-%d %H:%M:%S}"
+        # With the fraction, because restores and the retention know the newest snapshot only by its time.
+        seconds, fraction = divmod(contents.time, NS)
+        time = f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M:%S}.{fraction:09d}"
         facts = {"node": contents.node.replace(",", "-"), "files": contents.files, "size": contents.size}
         facts |= {f"{_DIGEST}{name}": digest for name, digest in contents.digests.items()}
         facts |= {f"{_ORIGIN}{name}": origin for name, origin in contents.origins.items()}

@@ -498,7 +498,7 @@ def _to_snapshot_view(view: View | None, snapshot: Snapshot, warning: str = "") 
     return SnapshotView(
         id=snapshot.id,
         name=snapshot.name,
-        time=listing.time_text(snapshot.time),
+        time=listing.snapshot_time_text(snapshot),
         volumes=snapshot.volumes,
         owner=owner,
         node=snapshot.node,

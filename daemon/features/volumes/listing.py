@@ -11,7 +11,7 @@ from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 from api.types.labelstate import BackupStatus
 from api.types.objects import Node, Service
 from api.types.volumelocations import NODE_IS
-from api.types.volumepeers import VolumeInfo
+from api.types.volumepeers import Snapshot, VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Transfer, TransferKind, VolumeSet
 from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
 from base.clock import NS, rfc3339nano
@@ -28,6 +28,11 @@ UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"
 
 def time_text(ns: int) -> str:
     return rfc3339nano(ns) if ns else ""
+
+
+def snapshot_time_text(snapshot: Snapshot) -> str:
+    """In whole seconds, because programs may read it with a parser that refuses a fraction, such as that of jq."""
+    return time_text(snapshot.time // NS * NS)
 
 
 def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[SwarmVolume]:

@@ -22,7 +22,7 @@ from api.errors import Conflict, Internal, InvalidArgument, Upstream
 from api.rules.volumenames import bind_name
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import BackupOrder, Repository
-from api.types.volumepeers import RestoreOrder
+from api.types.volumepeers import RestoreOrder, Snapshot
 from base.clock import NS
 from base.supervise import run_alongside
 from lab.paths import XFS_TOOLS
@@ -118,6 +118,21 @@ async def test_a_backup_after_an_accident_keeps_the_good_snapshot_of_the_same_da
         made.append((await node.backups.run(order(location, keep={"daily": 7, "weekly": 4}))).snapshot)
     await restore(node, location, made[0])
     assert (node.local.store.data("data") / "file").read_text() == "good"
+
+
+async def test_snapshots_of_the_same_second_keep_their_order(location, tmp_path):
+    restic = Restic(order(location).repository, tmp_path / "cache")
+    (tmp_path / "data").mkdir()
+    second = 1_800_000_000 * NS
+    times = [second + fraction for fraction in (999_999_999, 0, 20_000_000, 100_000_000)]
+    made = {}
+    for time in times:
+        contents = Snapshot(id="", name="db.1", time=time, volumes=["data"], files=0)
+        made[time] = await restic.back_up(tmp_path, contents)
+    assert [(snapshot.time, snapshot.id) for snapshot in await restic.snapshots()] == sorted(made.items())
+
+    await restic.forget("db.1", owner="", data="", keep={"last": 1})
+    assert [snapshot.id for snapshot in await restic.snapshots()] == [made[max(times)]]
 
 
 async def test_retention_spares_the_snapshots_of_earlier_volumes_and_of_release_0_2_0(node, location, tmp_path):

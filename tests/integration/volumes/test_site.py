@@ -492,6 +492,7 @@ async def test_a_replaced_swarm_stops_and_a_restore_does_not_hide_its_newer_data
     assert (await new.back_up()).replaced_by == old.store.view().cluster().id
     plan = await third.restore(location, dry_run=True)
     assert (plan.snapshot.id, plan.data[0].snapshot) == (claimed.snapshot, newest)
+    assert "." not in plan.data[0].time, "the API has whole seconds"
 
 
 async def test_an_old_swarm_is_forgotten_only_when_no_restore_needs_it(sites, location):
