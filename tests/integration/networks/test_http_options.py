@@ -527,7 +527,12 @@ def test_chromium_logs_in_and_gets_a_compressed_page(run: Run, tmp_path: Path) -
         async with node.serving(5, authenticate):
             await node.apply(await labelled(options, 2), await labelled({}, 5, name="auth"))
             assert "z" * 5000 in await node.chromium("https://ann:secret@shop.test/text?size=5000")
-        entries = [entry for entry in await logged(node, 3) if entry.path == "/text"]
-        assert sorted(entry.status for entry in entries) == [200, 302, 401]
+
+        def list_statuses() -> list[int]:
+            """The browser also sends requests of its own."""
+            return [entry.status for entry in node.access_log.read(AccessQuery()).entries if entry.path == "/text"]
+
+        await eventually(lambda: len(list_statuses()) >= 3)
+        assert sorted(list_statuses()) == [200, 302, 401]
 
     run(test)
