@@ -71,7 +71,7 @@ def test_a_primary_hands_over_once_each_time_that_its_disk_fills(run):
     ("free_kb", "argument", "expected"),
     [
         (16_384, "-D", ["left", "rewound"]),
-        (16_383, "-D", ["left", "the rewind waits for free disk space", "freed", "ended the task"]),
+        (16_383, "-D", ["left", "freed", "ended the task"]),
         (0, "--help", ["rewound"]),
     ],
 )
@@ -87,6 +87,24 @@ def test_a_rewind_does_not_begin_on_a_full_disk(run, tmp_path, free_kb, argument
     assert run("bin/rewind-member", argument, **programs).stdout.splitlines() == expected
 
 
+@pytest.mark.parametrize(
+    ("free_kb", "expected"),
+    [
+        (16_384, "this member has not joined the cluster yet\n"),
+        (16_383, "this member has not joined the cluster yet, and its disk has less than 16 MB free\n"),
+    ],
+)
+def test_the_health_check_names_a_full_disk_and_no_error_of_psql(run, free_kb, expected):
+    programs = {
+        "curl": 'case "$*" in */liveness) exit 0;; *) exit 22;; esac',
+        "psql": "echo 'psql: error: connection to server failed' >&2; exit 2",
+        "df": f"echo Avail; echo {free_kb}",
+        "hand-over-if-full": "",
+    }
+    result = run("bin/check-patroni", **programs)
+    assert (result.returncode, result.stdout, result.stderr) == (1, expected, "")
+
+
 def test_a_standby_is_not_restarted_because_its_primary_keeps_crashing(run, tmp_path):
     def is_healthy(primary_started):
         curl = f"""case "$*" in
@@ -94,7 +112,8 @@ def test_a_standby_is_not_restarted_because_its_primary_keeps_crashing(run, tmp_
             *db-2:8008/primary) echo '{{"state": "running", "postmaster_start_time": "{primary_started}"}}';;
             *) exit 22;;
         esac"""
-        return not run("bin/check-patroni", curl=curl, psql="", **{"hand-over-if-full": ""}).returncode
+        programs = {"curl": curl, "psql": "", "df": "echo 100000", "hand-over-if-full": ""}
+        return not run("bin/check-patroni", **programs).returncode
 
     (tmp_path / "tmp/joined").touch()
     assert is_healthy("14:00:00")
