@@ -323,9 +323,12 @@ class VolumeApi:
             new_repository=body.new_repository,
         )
         result = await self._query_node(view, self._chosen_node(view, body), Query(backup=order))
-        return [
-            _to_snapshot_view(view, replace(snapshot, owner=MANUAL), result.notice) for snapshot in result.snapshots
-        ]
+        rows = []
+        for snapshot in result.snapshots:
+            row = _to_snapshot_view(view, replace(snapshot, owner=MANUAL), result.notice)
+            # Unlike the lists, this response has the time's fraction in all releases.
+            rows.append(replace(row, time=listing.time_text(snapshot.time)))
+        return rows
 
     async def snapshots(self, body: BackupBody) -> list[SnapshotView]:
         view = await self._store_view()

@@ -200,7 +200,6 @@ def test_backups_are_consistent_pruned_restored_and_readable_by_plain_restic(lab
         ("saved.1", ["saved-a", "saved-b"])
     ] * 2
     assert writer.row()["Backup"]["Snapshot"] == snapshots[-1]["ID"]
-    assert "." not in snapshots[-1]["Time"], "the API has whole seconds"
     assert copies(lab, source) == []
 
     restic = ["restic", "--no-cache", "-r", str(repository), "dump", "latest", "/saved-a/dump"]

@@ -1,5 +1,6 @@
 """`shoald volume` on a host without a swarm, against real SFTP and S3 servers."""
 
+import base64
 import contextlib
 import json
 import os
@@ -12,10 +13,12 @@ from lab.paths import ROOT
 from tests.integration.runtime.test_userns import OWN_ETC
 from tests.integration.shoald import running
 from tests.integration.sshhost import PORT, SSHD, SshHost
-from tests.integration.volumes.test_backups import plain_restic
+from tests.integration.volumes.test_backups import location, plain_restic, template
 from tests.site import packages
 from tests.support.privateca import issue_certificate
 from tests.support.waiting import until
+
+__all__ = ["location", "template"]
 
 pytestmark = pytest.mark.root
 S3_CREDENTIALS = "RESTIC_PASSWORD=secret\nAWS_ACCESS_KEY_ID=user\nAWS_SECRET_ACCESS_KEY=password\n"
@@ -42,6 +45,17 @@ def check_round_trip(api, repository, credentials):
         assert file.read() == "content"
     assert "never overwritten" in volume(api, "restore", "shop", "--to", "data", *source).stderr
     assert [row["Name"] for row in json.loads(volume(api, "ls", "--json").stdout)["Volumes"]] == ["again", "data"]
+
+
+def test_the_time_of_a_snapshot_has_a_fraction_only_in_the_response_to_its_backup(location):
+    credentials = base64.b64encode(b"RESTIC_PASSWORD=secret").decode()
+    body = {"Name": "shop", "Repository": str(location), "Credentials": credentials}
+    with running() as api:
+        api.ok("POST", "/volumes/create", {"Name": "data"})
+        (made,) = api.ok("POST", "/swarm/volumes/backup", body | {"Volumes": ["data"]})
+        (listed,) = api.ok("POST", "/swarm/volumes/snapshots", body)
+    seconds, _ = made["Time"].split(".")
+    assert listed["Time"] == f"{seconds}Z"
 
 
 def test_a_volume_of_a_stopped_container_is_replaced_and_stays_in_use(tmp_path):
