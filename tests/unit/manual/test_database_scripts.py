@@ -91,7 +91,7 @@ def test_a_rewind_does_not_begin_on_a_full_disk(run, tmp_path, free_kb, argument
     ("free_kb", "expected"),
     [
         (16_384, "this member has not joined the cluster yet\n"),
-        (16_383, "this member has not joined the cluster yet, and its disk has less than 16 MB free\n"),
+        (16_383, "the disk is full, and this member has not joined the cluster yet\n"),
     ],
 )
 def test_the_health_check_names_a_full_disk_and_no_error_of_psql(run, free_kb, expected):
