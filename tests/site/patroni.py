@@ -40,6 +40,9 @@ class Cluster:
             primary = next((host for host in HOSTS if self.query(host, states) == ["async", "sync"]), None)
             if primary is None:
                 return None
+            # Patroni records the synchronous standby two seconds after PostgreSQL. Only then can that one take over.
+            if not self._has_recorded_standby(primary):
+                return None
             try:
                 replicas = self.lab.docker(primary, "service", "ls", "--filter=name=pg_", "--format={{.Replicas}}")
             except LabError:  # the managers are electing a leader
@@ -47,6 +50,13 @@ class Cluster:
             return primary if replicas.count("3/3") == 2 else None
 
         return until(find_primary, what="a primary with two standbys", timeout_s=RECOVERY_DEADLINE_S, interval_s=2)
+
+    def _has_recorded_standby(self, host):
+        request = ("curl", "--silent", "http://127.0.0.1:8008/cluster")
+        try:
+            return '"sync_standby"' in self.lab.docker(host, "exec", self.find_container(host), *request)
+        except LabError:
+            return False
 
     def start_writers(self):
         """They connect as the guide says, and their notes are outside the hosts."""

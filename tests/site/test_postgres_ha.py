@@ -123,6 +123,21 @@ def crash_the_primary(cluster, primary):
     assert cluster.wait_for_all_members() != primary
 
 
+def crash_the_primary_after_the_standbys_were_replaced(cluster, primary):
+    """The primary must find its standbys at their new addresses, although it has contacted them at their old ones."""
+    lab = cluster.lab
+    # In a switchover, the new primary asks both other members for their state.
+    lab.docker(primary, "exec", cluster.find_container(primary), "patronictl", "switchover", "--force")
+    until(lambda: cluster.wait_for_all_members() != primary, what="the switchover")
+    primary = cluster.wait_for_all_members()
+    for host in sorted(set(HOSTS) - {primary}):
+        replaced = cluster.find_container(host)
+        lab.docker(host, "stop", replaced)
+        until(lambda host=host, old=replaced: cluster.find_container(host) not in ("", old), what="the new task")
+        assert cluster.wait_for_all_members() == primary
+    crash_the_primary(cluster, primary)
+
+
 def update_while_a_member_is_down(cluster, primary):
     owner, lab = cluster.owner, cluster.lab
     lost, remaining = (host for host in HOSTS if host != primary)
@@ -213,7 +228,11 @@ def test_a_mistake_is_undone_with_a_backup_from_before_a_full_disk_and_a_crash(o
     cluster = deploy(owner)
     assert "missing files: 0" in check_wal(owner)
     owner.run("shoal volume backup pg_db")
-    faults = (fill_the_disk_of_the_primary, fill_the_disk_of_the_primary_with_wal, crash_the_primary)
+    faults = (
+        fill_the_disk_of_the_primary,
+        fill_the_disk_of_the_primary_with_wal,
+        crash_the_primary_after_the_standbys_were_replaced,
+    )
     apply_faults(cluster, capsys, *faults, limit_s=REPAIR_LIMIT_S)
     make_mistakes_and_undo_them(cluster)
     assert "missing files: 0" in check_wal(owner), "the members have all WAL, although of several timelines"

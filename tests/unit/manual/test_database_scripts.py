@@ -50,6 +50,17 @@ def test_no_setting_keeps_the_synchronous_standby_from_taking_over():
     assert settings["synchronous_mode"] is settings["synchronous_mode_strict"] is True
 
 
+def test_a_member_publishes_one_address_for_its_api_and_its_name_for_postgresql(run):
+    programs = {
+        "hostname": "echo db-2",
+        "getent": r"printf '10.0.0.8  STREAM db-2\n10.0.0.8  DGRAM\n10.0.1.5  STREAM\n'",
+        "rm": "",
+        "patroni": 'echo "$PATRONI_RESTAPI_CONNECT_ADDRESS $PATRONI_POSTGRESQL_CONNECT_ADDRESS"',
+    }
+    assert run("bin/start-patroni", **programs).stdout == "10.0.0.8:8008 db-2:5432\n"
+    assert run("bin/start-patroni", **programs | {"getent": "exit 2"}).returncode
+
+
 def test_a_primary_hands_over_once_each_time_that_its_disk_fills(run):
     def hands_over(free_kb, *, is_primary=True, is_accepted=True):
         curl = f"""case "$*" in
