@@ -126,15 +126,20 @@ def crash_the_primary(cluster, primary):
 def crash_the_primary_after_the_standbys_were_replaced(cluster, primary):
     """The primary must find its standbys at their new addresses, although it has contacted them at their old ones."""
     lab = cluster.lab
+
+    def list_addresses(host):
+        return lab.docker(host, "exec", cluster.find_container(host), "hostname", "-i")
+
     # In a switchover, the new primary asks both other members for their state.
     lab.docker(primary, "exec", cluster.find_container(primary), "patronictl", "switchover", "--force")
     until(lambda: cluster.wait_for_all_members() != primary, what="the switchover")
     primary = cluster.wait_for_all_members()
     for host in sorted(set(HOSTS) - {primary}):
-        replaced = cluster.find_container(host)
+        replaced, addresses = cluster.find_container(host), list_addresses(host)
         lab.docker(host, "stop", replaced)
         until(lambda host=host, old=replaced: cluster.find_container(host) not in ("", old), what="the new task")
         assert cluster.wait_for_all_members() == primary
+        assert list_addresses(host) != addresses
     crash_the_primary(cluster, primary)
 
 

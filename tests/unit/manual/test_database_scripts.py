@@ -50,14 +50,16 @@ def test_no_setting_keeps_the_synchronous_standby_from_taking_over():
     assert settings["synchronous_mode"] is settings["synchronous_mode_strict"] is True
 
 
-def test_a_member_publishes_one_address_for_its_api_and_its_name_for_postgresql(run):
+def test_a_member_publishes_one_address_for_its_api_and_starts_without_etcd(run, tmp_path):
     programs = {
         "hostname": "echo db-2",
         "getent": r"printf '10.0.0.8  STREAM db-2\n10.0.0.8  DGRAM\n10.0.1.5  STREAM\n'",
         "rm": "",
+        "etcdctl": 'echo "$@" >request; exit 1',
         "patroni": 'echo "$PATRONI_RESTAPI_CONNECT_ADDRESS $PATRONI_POSTGRESQL_CONNECT_ADDRESS"',
     }
     assert run("bin/start-patroni", **programs).stdout == "10.0.0.8:8008 db-2:5432\n"
+    assert (tmp_path / "request").read_text().endswith(" del /service/db/members/db-2\n")
     assert run("bin/start-patroni", **programs | {"getent": "exit 2"}).returncode
 
 
