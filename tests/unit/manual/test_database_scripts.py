@@ -50,17 +50,19 @@ def test_no_setting_keeps_the_synchronous_standby_from_taking_over():
     assert settings["synchronous_mode"] is settings["synchronous_mode_strict"] is True
 
 
-def test_a_member_publishes_one_address_for_its_api_and_starts_without_etcd(run, tmp_path):
+@pytest.mark.parametrize("server", ["etcd-1", "etcd-3"])
+def test_a_member_waits_for_any_member_of_etcd_and_publishes_the_address_that_reaches_it(run, tmp_path, server):
     programs = {
         "hostname": "echo db-2",
-        "getent": r"printf '10.0.0.8  STREAM db-2\n10.0.0.8  DGRAM\n10.0.1.5  STREAM\n'",
+        # curl also prints an address if the request fails.
+        "curl": f'[ -e started ] && case "$*" in *//{server}:*) printf 10.0.1.5; exit;; esac; printf 10.9.0.2; exit 22',
+        "sleep": "touch started",
         "rm": "",
         "etcdctl": 'echo "$@" >request; exit 1',
         "patroni": 'echo "$PATRONI_RESTAPI_CONNECT_ADDRESS $PATRONI_POSTGRESQL_CONNECT_ADDRESS"',
     }
-    assert run("bin/start-patroni", **programs).stdout == "10.0.0.8:8008 db-2:5432\n"
+    assert run("bin/start-patroni", **programs).stdout == "waiting for etcd\n10.0.1.5:8008 db-2:5432\n"
     assert (tmp_path / "request").read_text().endswith(" del /service/db/members/db-2\n")
-    assert run("bin/start-patroni", **programs | {"getent": "exit 2"}).returncode
 
 
 def test_a_primary_hands_over_once_each_time_that_its_disk_fills(run):
