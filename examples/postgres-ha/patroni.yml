@@ -1,4 +1,4 @@
-# bin/start-patroni adds the member's name, its addresses and the passwords.
+# bin/start-patroni adds the member's name, its addresses and the passwords. It repeats the scope and etcd's hosts.
 scope: db
 
 etcd3:
