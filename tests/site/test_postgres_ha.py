@@ -94,8 +94,7 @@ def cut_the_power_during_a_bulk_write(cluster, primary):
 
 def fill_the_disk_of_the_primary(cluster, primary):
     """PostgreSQL keeps running until it needs a new WAL file. The member of etcd has the same disk."""
-    run_on_host(cluster.lab, primary, f"! cat /dev/zero >{VOLUMES}/filler")
-    free_the_disk_after_the_failover(cluster, primary)
+    fill_the_disk_until_the_failover(cluster, primary)
 
 
 def fill_the_disk_of_the_primary_with_wal(cluster, primary):
@@ -103,15 +102,16 @@ def fill_the_disk_of_the_primary_with_wal(cluster, primary):
     run_on_host(cluster.lab, primary, f"! cat /dev/zero >{VOLUMES}/filler; truncate -s -40M {VOLUMES}/filler")
     switches = "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal() FROM generate_series(1, 20)"
     assert cluster.query(primary, switches) is None
-    free_the_disk_after_the_failover(cluster, primary)
+    fill_the_disk_until_the_failover(cluster, primary)
 
 
-def free_the_disk_after_the_failover(cluster, primary):
-    until(
-        lambda: any(cluster.query(host, "SELECT pg_is_in_recovery()") == ["f"] for host in set(HOSTS) - {primary}),
-        what="another primary",
-        interval_s=1,
-    )
+def fill_the_disk_until_the_failover(cluster, primary):
+    def has_failed_over():
+        # Repeatedly, because etcd can crash on the full disk, and then free the space that it has preallocated.
+        run_on_host(cluster.lab, primary, f"! cat /dev/zero >>{VOLUMES}/filler")
+        return any(cluster.query(host, "SELECT pg_is_in_recovery()") == ["f"] for host in set(HOSTS) - {primary})
+
+    until(has_failed_over, what="another primary", interval_s=1)
     cluster.wait_for_writes()
     run_on_host(cluster.lab, primary, f"rm {VOLUMES}/filler")
 
