@@ -23,6 +23,7 @@ class Release(NamedTuple):
     """Its feature level (api.types.levels)."""
 
 
+V0_9_0 = Release("68fba7d76", "0.9.0", 10)
 V0_8_0 = Release("b8d2f8dc", "0.8.0", 9)
 V0_7_0 = Release("ac6cb5e8", "0.7.0", 8)
 V0_6_0 = Release("4ef291c9", "0.6.0", 7)
@@ -33,6 +34,7 @@ V0_3_0 = Release("77e87d69", "0.3.0", 4)
 V0_2_0 = Release("dcf27120", "0.2.0", 3)
 V0_1_0 = Release("c63706f4", "0.1.0", 2)
 RELEASES = (
+    V0_9_0,
     V0_8_0,
     V0_7_0,
     V0_6_0,

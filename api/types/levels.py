@@ -13,9 +13,9 @@ import msgspec
 
 from api.types.base import Levels, fields_of
 
-LEVEL = 10
+LEVEL = 11
 """The level of this release. Releases without a reported level have level 0."""
-OLDEST_RELEASE, OLDEST_LEVEL = "0.8.0", 9
+OLDEST_RELEASE, OLDEST_LEVEL = "0.9.0", 10
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
 
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.

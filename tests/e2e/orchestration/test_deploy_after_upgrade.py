@@ -21,6 +21,7 @@ from tests.releases import (
     V0_6_0,
     V0_7_0,
     V0_8_0,
+    V0_9_0,
     Release,
     client_prefix,
     unpack,
@@ -50,7 +51,7 @@ def corpus(release: Release) -> dict:
         placement = {"constraints": ["node.hostname==w1"]}
         deploy = {"replicas": 2, "labels": {"shoal.volumes": "move"}, "placement": placement}
         services["pair"] = plain | {"volumes": ["pair:/pair"], "deploy": deploy}
-    if release == V0_8_0:  # it builds both, and the image gets the label of the last one
+    if release in (V0_8_0, V0_9_0):  # 0.8.0 builds both, and the image gets the label of the last one
         built = plain | {"build": "built", "image": "shared"}
         services |= {"app": built, "queue": built | {"depends_on": ["app"]}}
     for number in range(2):
@@ -70,7 +71,7 @@ def state(api: Api) -> dict:
 
 @pytest.mark.parametrize(
     "release",
-    [V0_2_0, V0_3_1, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0],
+    [V0_2_0, V0_3_1, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0, V0_9_0],
     ids=lambda release: release.version,
 )
 def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) -> None:
@@ -100,7 +101,7 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         assert b"no earlier revision" in rollback.stderr or release == V0_2_0, rollback.stdout
         reports = api.ok("GET", "/swarm/status")
         assert not [problem for report in reports for problem in report["Problems"] if "write" in problem["What"]]
-        if release in (V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0):
+        if release in (V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0, V0_9_0):
             project.prefix = old_client
             assert "nothing would change" in project.deploy("s", "--dry-run")
             project.replace("compose.yaml", '"RELEASE": "1"', '"RELEASE": "2"')
