@@ -1,14 +1,16 @@
-"""Computes the package version, records the commit in wheels and sdists, and gives wheels an archive of the source.
+"""Puts a wheel's packages below `shoal`, computes the version, records the commit, and adds an archive of the source.
 
 The rest is in pyproject.toml.
 """
 
 from __future__ import annotations
 
+import shutil
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
-from setuptools import setup
+from setuptools import Distribution, setup
 from setuptools.command.build_py import build_py
 from setuptools.command.sdist import sdist
 
@@ -28,11 +30,24 @@ def write_stamp(tree: Path) -> None:
 
 class BuildPy(build_py):
     def run(self) -> None:
+        if self.editable_mode:
+            super().run()
+            return
+        # The wheel gets all of this directory, and an earlier build in this clone may have left other files there.
+        shutil.rmtree(self.build_lib, ignore_errors=True)
+        package = Path(self.build_lib, "shoal")
+        self.build_lib = str(package)
         super().run()
-        if not self.editable_mode:
-            write_stamp(Path(self.build_lib))
-            if is_complete():
-                (self.build_lib / ARCHIVE).write_bytes(build_archive())
+        (package / "shoal.py").rename(package / "__init__.py")
+        write_stamp(package)
+        if is_complete():
+            (package / ARCHIVE).write_bytes(build_archive())
+
+
+class OneNameDistribution(Distribution):
+    def iter_distribution_names(self) -> Iterator[str]:
+        """For `top_level.txt`, by which tools tell which distribution an import belongs to."""
+        yield "shoal"
 
 
 class Sdist(sdist):
@@ -42,4 +57,4 @@ class Sdist(sdist):
 
 
 if __name__ == "__main__":
-    setup(version=package_version(), cmdclass={"build_py": BuildPy, "sdist": Sdist})
+    setup(version=package_version(), distclass=OneNameDistribution, cmdclass={"build_py": BuildPy, "sdist": Sdist})

@@ -1,4 +1,4 @@
-"""`python -I -S runas.py USER PROGRAM ...`: run a program as an unprivileged user.
+"""A child process that runs a program as an unprivileged user.
 
 The daemon can't change the user between fork and exec: Python then copies the whole process, and with it the state of
 all other threads.
@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import os
 import sys
-
-sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from base import privileges
 
@@ -21,8 +19,8 @@ def run(user: int, argv: list[str]) -> None:
     os.execve(argv[0] if os.access(argv[0], os.X_OK) else program, argv, os.environ)
 
 
-if __name__ == "__main__":
+def main(user: str, *argv: str) -> None:
     try:
-        run(int(sys.argv[1]), sys.argv[2:])
+        run(int(user), list(argv))
     except OSError as error:
-        sys.exit(f"cannot run {sys.argv[2]} as the unprivileged user {sys.argv[1]}: {error.strerror}")
+        sys.exit(f"cannot run {argv[0]} as the unprivileged user {user}: {error.strerror}")

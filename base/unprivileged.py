@@ -10,16 +10,15 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-import os
 import socket
 import subprocess
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from base import interpreter
 from base.supervise import OnFailure, TaskOwner
 
 log = logging.getLogger(__name__)
@@ -28,7 +27,7 @@ AGAIN_S = 1.0
 """Pause before another process is started, if the last one died soon."""
 SOON_S = 5.0
 READ_BYTES = 64 * 1024
-PROGRAM = Path(__file__).with_name("unprivileged_main.py")
+PROGRAM = "base.unprivileged_main"
 _ENVIRONMENT = {"LC_ALL": "C.UTF-8"}
 
 
@@ -125,7 +124,6 @@ class Unprivileged:
             with theirs, their_errors:
                 passed = [theirs.fileno(), *(sock.fileno() for sock in sockets)]
                 startup = {
-                    "path": [path or os.getcwd() for path in sys.path],
                     "level": logging.getLogger().level,
                     "module": self._module,
                     "descriptors": passed,
@@ -137,7 +135,7 @@ class Unprivileged:
                 }
                 # Not asyncio's subprocess, which kills its process when the event loop ends.
                 process = subprocess.Popen(  # noqa: ASYNC220 - as quick as asyncio's
-                    (sys.executable, "-I", "-S", str(PROGRAM), self._name, json.dumps(startup)),
+                    interpreter.command(PROGRAM, self._name, json.dumps(startup), libraries=True),
                     pass_fds=passed,
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.DEVNULL,

@@ -12,16 +12,14 @@ import asyncio
 import importlib
 import json
 import logging
-import os
 import socket
-import sys
-from typing import Any
+
+from base import chrooted, privileges
 
 
-def main(startup: dict[str, Any]) -> None:
+def main(_name: str, options: str) -> None:
     """Never in the daemon's own process: nothing brings the rights back."""
-    from base import chrooted, privileges  # late: before `sys.path` is set, there is no such module
-
+    startup = json.loads(options)
     logging.basicConfig(format="%(levelname)s %(message)s", level=startup["level"])
     run = importlib.import_module(startup["module"]).prepare(startup["options"])
     chrooted.preload()
@@ -32,9 +30,3 @@ def main(startup: dict[str, Any]) -> None:
     with asyncio.Runner() as runner:
         chrooted.exit_on_error_loop(runner.get_loop())
         runner.run(run(connection, sockets))
-
-
-if __name__ == "__main__":
-    _given = json.loads(sys.argv[2])
-    sys.path[:] = [*_given["path"], os.path.dirname(os.path.dirname(os.path.abspath(__file__)))]
-    main(_given)

@@ -1,8 +1,13 @@
-"""`python -m cli` is `shoal`."""
+"""`shoal` as a child process (`base.interpreter`), and as `python -m cli` in a checkout."""
 
 import sys
 
-from cli.main import main
+import cli.main
+
+
+def main(*words: str) -> int:
+    return cli.main.main(words)
+
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(*sys.argv[1:]))

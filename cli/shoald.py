@@ -1,11 +1,10 @@
-"""`shoald COMMAND`, started by path from `daemon/main.py`. The first argument is the path of `shoald`."""
+"""`shoald COMMAND`, which `daemon/main.py` starts."""
 
-import os
 import sys
 
-if __name__ == "__main__":
-    sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-    del sys.argv[0]
-    from cli.main import main
+import cli.main
 
-    sys.exit(main(program="shoald"))
+
+def main(shoald: str, *words: str) -> int:
+    sys.argv[0] = shoald
+    return cli.main.main(words, program="shoald")

@@ -3,7 +3,7 @@ FROM scratch
 ADD .tools/compose/debian.tar /
 COPY .tools/compose/docker /usr/local/bin/docker
 COPY .tools/compose/wheels /usr/local/share/wheels
-COPY pyproject.toml setup.py README.md /src/
+COPY pyproject.toml setup.py shoal.py README.md /src/
 COPY api /src/api
 COPY base /src/base
 COPY ca /src/ca

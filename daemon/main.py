@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-CLI = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "cli/shoald.py")
+from base import interpreter
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -16,7 +16,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 2
     words = list(sys.argv[1:] if argv is None else argv)
     if words and (not words[0].startswith("-") or {"-h", "--help"} & set(words)):
-        os.execv(sys.executable, [sys.executable, "-I" if sys.flags.isolated else "-P", CLI, sys.argv[0], *words])
+        command = interpreter.command("cli.shoald", sys.argv[0], *words, libraries=True)
+        os.execv(command[0], command)
     from daemon import process
 
     return process.run(words)

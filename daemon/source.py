@@ -17,7 +17,10 @@ from daemon import VERSION
 from daemon.version import ROOT, SHORT_DIGITS, STAMP, Stamp, read_stamp, run_git
 
 ARCHIVE = Path("daemon/source.tar.gz")
-CODE = ("api", "base", "ca", "cli", "daemon", "manager", "raft", "worker", "pyproject.toml", "setup.py", "README.md")
+CODE = (
+    *("api", "base", "ca", "cli", "daemon", "manager", "raft", "worker", "shoal.py"),
+    *("pyproject.toml", "setup.py", "README.md"),
+)
 PACKAGING = (
     "CHANGELOG.md",
     "docs",

@@ -35,7 +35,7 @@ def enter(first_id: int, count: int) -> None:
     """Only a process outside the namespace may write its ID maps."""
     wait, entered = os.pipe()
     pid = os.getpid()
-    if (helper := os.fork()) == 0:  # noqa: TID251 - this program has no threads
+    if (helper := os.fork()) == 0:
         os.close(entered)
         os.read(wait, 1)
         for name in ("uid_map", "gid_map"):

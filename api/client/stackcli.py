@@ -8,18 +8,17 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-import base
 from api.client import uiuser
 from api.errors import Cancelled, InvalidArgument, NotFound, Unavailable
 from api.rules import confirmedplan
 from api.types.audit import UI_USER_HEADER
+from base import interpreter
 
 DEPLOY_S = 300.0
 """A compose file can make a command block. One that has begun its revision has the time limits of the command line."""
@@ -27,7 +26,6 @@ BEGUN_FILE = "begun"
 POLL_S = 0.1
 """How soon a cancellation is noticed."""
 FILE = "compose.yaml"
-BECOME = Path(base.__file__).with_name("runas.py")
 
 
 def docker_program() -> str:
@@ -92,15 +90,17 @@ def run_shoal(
 ) -> list[str]:
     """Run `shoal deploy`, `rollback` or `rm` as `run_docker_stack` runs `docker stack`. Returns its warnings and its
     output, as lines. `text` is in `FILE`, and `author` goes into the history. `plan`: see `confirmedplan.VARIABLE`."""
-    program = ["cli"] if user is None else ["cli.host.deployas", str(user)]
-    command = [sys.executable, "-I", "-m", *program, *words]
+    if user is None:
+        command = interpreter.command("cli.__main__", *words, libraries=True)
+    else:
+        command = interpreter.command("cli.host.deployas", user, *words, libraries=True)
     variables = {"LOGNAME": author} | ({} if plan is None else {confirmedplan.VARIABLE: plan})
     output, warnings = _run_command(f"shoal {words[0]}", command, socket, text, user, cancelled, variables)
     return [*warnings.splitlines(), *output.splitlines()]
 
 
 def _command_as_user(user: int | None, command: list[str]) -> list[str]:
-    return command if user is None else [sys.executable, "-I", "-S", str(BECOME), str(user), *command]
+    return command if user is None else interpreter.command("base.runas", user, *command)
 
 
 def _run_command(

@@ -1,4 +1,4 @@
-"""`python -I -m cli.host.deployas USER COMMAND ARGUMENT...`: a stack command as an unprivileged user, for the web UI.
+"""A child process that runs a stack command as an unprivileged user, for the web UI.
 
 The modules are loaded first, because Python and Shoal may lie below a directory that only root can enter.
 """
@@ -6,16 +6,16 @@ The modules are loaded first, because Python and Shoal may lie below a directory
 from __future__ import annotations
 
 import importlib
-import sys
 
+import cli.main
 from base import privileges
-from cli.main import main
 
 COMMANDS = ("cli.swarm.deploy.command", "cli.swarm.deploy.rollback", "cli.swarm.stacks.remove")
 MODULES = (*COMMANDS, "encodings.idna", "gzip", "locale", "pwd", "shutil", "_strptime")
 
-if __name__ == "__main__":
+
+def main(user: str, *words: str) -> int:
     for module in MODULES:
         importlib.import_module(module)
-    privileges.become(int(sys.argv[1]))
-    sys.exit(main(sys.argv[2:]))
+    privileges.become(int(user))
+    return cli.main.main(words)

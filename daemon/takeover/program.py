@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -14,12 +13,13 @@ import msgspec
 
 from api.server.app import App
 from api.types.takeover import Takeover
+from base import interpreter
 from base.supervise import to_its_end
 from daemon.listeners import listen_privately
 
 log = logging.getLogger(__name__)
 
-MODULE: Final = "cli.swarm.deploy.takeover"
+MODULE: Final = "cli.swarm.deploy.takeover.program"
 SOCKET: Final = "leader.sock"
 """In the exec root. The daemon's settings need not have a unix socket."""
 ERROR_CHARACTERS_MAX: Final = 2000
@@ -42,7 +42,7 @@ class TakeoverProgram:
                 self._is_open = True
         log.info("the client of a deployment has gone stack=%s revision=%d", order.stack, order.revision)
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-I", "-m", MODULE, f"unix://{self._socket}"),
+            *interpreter.command(MODULE, f"unix://{self._socket}", libraries=True),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,

@@ -6,6 +6,7 @@ RPC methods, operations of the leader and tables of the swarm's store are found 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from api import errors
@@ -25,6 +26,7 @@ from api.types import (
 )
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
+from base import interpreter
 from base.diskerrors import NO_SPACE
 from ca import autolock, certificates, tls
 from cli.commands import COMMANDS
@@ -139,7 +141,9 @@ CONSTANTS = {
     "errors after which a forwarded operation is retried": forward._NOTHING_DONE,
     "full disk in task errors": NO_SPACE,
     "ingress sandbox": networks.INGRESS_SANDBOX,
-    "monitor command line": zygote_link.SCRIPT.name,  # a new daemon recognizes old monitors by it
+    "monitor command line": Path(
+        interpreter.path_of(zygote_link.PROGRAM)
+    ).name,  # a new daemon recognizes old monitors by it
     "monitor frame header": (frames.HEADER.format, frames.SIZE.format),
     "monitor pid files": mountns.MONITORS,
     "raft key wrapping": (raftkeys.PLAIN, raftkeys.LOCKED),

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
-import sys
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -15,7 +13,7 @@ import msgspec
 
 from api.errors import Internal, Unavailable
 from api.types.logsearch import LogMatches, LogSearch
-from base import decoding
+from base import decoding, interpreter
 from base.supervise import run_alongside
 from worker.engine.containers.model import ContainerRecord
 from worker.tasklogs.archive import logged_task
@@ -23,7 +21,6 @@ from worker.tasklogs.scan import CPU_S, LENGTH, Job
 
 SEARCHES_MAX: Final = 8
 KEEPALIVE_S: Final = 3.0
-_PROGRAM: Final = "import sys; sys.path[:] = sys.argv[1:]; from worker.tasklogs.scan import main; main()"
 
 
 class LogSearcher:
@@ -64,11 +61,10 @@ class LogSearcher:
 
 
 async def _start_search_process() -> asyncio.subprocess.Process:
-    paths = [*(path or os.getcwd() for path in sys.path), str(Path(__file__).parents[2])]
     pipe = asyncio.subprocess.PIPE
     try:
         return await asyncio.create_subprocess_exec(
-            sys.executable, "-I", "-S", "-c", _PROGRAM, *paths, stdin=pipe, stdout=pipe, stderr=pipe
+            *interpreter.command("worker.tasklogs.scan", libraries=True), stdin=pipe, stdout=pipe, stderr=pipe
         )
     except OSError as error:
         raise Internal(f"cannot start the search: {error}") from None

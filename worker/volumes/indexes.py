@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from api.errors import Internal
-from base import libc
+from base import interpreter, libc
 from base.supervise import run_alongside
 from worker.peers.stream import PeerStream
 from worker.volumes import programs, relay, sandbox
@@ -30,7 +30,6 @@ TICK_NS = 20_000_000
 """File times advance with the kernel's timer."""
 DISK_MIN_BYTES = 512 << 20
 """With less free space, indexes are kept in memory: a volume must be able to leave a full disk."""
-_START = f"import sys; sys.path.append('{sandbox.CODE}'); from worker.volumes.checksums.main import main; main()"
 
 
 class Summary(NamedTuple):
@@ -210,7 +209,7 @@ async def _run_helper(
         words = [f"{name}={int(value)}" for name, value in {**descriptors, **options}.items()]
         # Without CAP_SYS_ADMIN, a scan would not see the extended attributes `trusted.*`.
         capabilities = (*sandbox.READ, *sandbox.WRITE) if "writable" in more else (*sandbox.READ, "SYS_ADMIN")
-        argv = [*sandbox.PYTHON, "-c", _START, command, *words]
+        argv = interpreter.command("worker.volumes.checksums.main", command, *words)
         async with sandbox.run_child(argv, capabilities, pass_fds=[*descriptors.values()], **more) as child:
             yield child
 

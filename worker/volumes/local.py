@@ -8,14 +8,13 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 from api.errors import Conflict, NotFound, ShoalError, Unavailable
 from api.types.container import TASK_ID_LABEL, ContainerSummary
-from base import faultpoint
+from base import faultpoint, interpreter
 from base.clock import NS
 from base.supervise import to_its_end
 from worker.engine.containers.engine import Containers
@@ -29,7 +28,6 @@ from worker.volumes import filesystems
 
 log = logging.getLogger(__name__)
 
-_GUARD = Path(__file__).with_name("thawguard.py")
 _GUARD_SLACK_S = 2.0
 _EXEC_WAIT_MS = 2000
 """An exec that is just starting would fail in a paused container."""
@@ -158,7 +156,7 @@ class LocalVolumes:
         files = [word for pid in pids for word in freezer.thaw_file(self._runtime.cgroup(pid))]
         # Not asyncio's subprocess, which is killed when the event loop ends.
         guard = subprocess.Popen(  # noqa: ASYNC220
-            [sys.executable, "-I", "-S", str(_GUARD), str(seconds), *files],
+            interpreter.command("worker.volumes.thawguard", seconds, *files),
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,

@@ -29,6 +29,7 @@ from worker.engine.files.descriptors import closing_fd
 from worker.engine.reserve.usage import host_memory
 from worker.engine.runtime import bubblewrap
 from worker.volumes import localrepository, programs, sftp, watchdog
+from worker.volumes.sandbox import CODE
 
 log = logging.getLogger(__name__)
 
@@ -387,7 +388,7 @@ class Restic:
         Directories keep their paths, because restic records them in snapshots and names them in errors. Returns
         None on a host where restic cannot run in a sandbox.
         """
-        readable = {str(sftp.COMMAND): sftp.COMMAND}
+        readable = dict(CODE)  # for sftpcommand.py
         writable = {str(self._cache): self._cache}
         if directory is not None:
             (writable if words[0] == "restore" else readable)[os.path.realpath(directory)] = directory

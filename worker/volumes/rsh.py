@@ -3,10 +3,10 @@ finished with it. A program of its own, with the standard library only."""
 
 import os
 import socket
-import sys
 
-if __name__ == "__main__":
-    with socket.socket(fileno=int(sys.argv[1])) as control:
+
+def main(daemon: str) -> None:
+    with socket.socket(fileno=int(daemon)) as control:
         socket.send_fds(control, [b"x"], [0, 1])
         os.close(0)
         os.close(1)

@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from api.errors import Internal
+from base import interpreter
 from base.supervise import run_alongside
 from worker.peers.stream import PeerStream
 from worker.volumes import programs, relay, sandbox
@@ -80,7 +81,7 @@ async def receive(
     loop = asyncio.get_running_loop()
     with ExitStack() as stack:
         control, theirs = map(stack.enter_context, socket.socketpair())
-        shell = (*sandbox.PYTHON, f"{sandbox.CODE}/worker/volumes/rsh.py", str(theirs.fileno()))
+        shell = interpreter.command("worker.volumes.rsh", theirs.fileno())
         async with sandbox.run_child(
             ["rsync", *_OPTIONS, *options, "--rsh", " ".join(map(_quote, shell)), "source::volume/", f"{VOLUME}/"],
             (*sandbox.WRITE, "MKNOD", "SETFCAP", "SYS_ADMIN"),

@@ -7,7 +7,6 @@ the installed programs, cannot open devices, and have no network.
 from __future__ import annotations
 
 import os
-import sys
 import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -15,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 from api.errors import Internal
+from base import interpreter
 from worker.engine.runtime.bubblewrap import Sandbox
 from worker.volumes import programs
 
-PYTHON = (os.path.realpath(sys.executable), "-I", "-S")
-CODE = "/shoal"
-"""Has this package as `worker/volumes`."""
+CODE = {str(path): path for path in (Path(interpreter.LAUNCHER), Path(interpreter.ROOT, "worker/volumes"))}
+"""What a sandbox needs to run a module of this package that imports only the standard library."""
 READ = ("DAC_OVERRIDE", "SYS_CHROOT")
 WRITE = ("DAC_OVERRIDE", "CHOWN", "FOWNER", "FSETID")
 """Capabilities."""
@@ -40,8 +39,7 @@ async def run_child(
     **options: Any,
 ) -> AsyncIterator[programs.Child]:
     """As `programs.run_child`. Directories and the content of files are given by their paths in the sandbox."""
-    code = {f"{CODE}/worker/volumes": Path(__file__).parent}
-    sandbox = Sandbox(capabilities, {**code, **(readable or {})}, writable or {}, files or {})
+    sandbox = Sandbox(capabilities, {**CODE, **(readable or {})}, writable or {}, files or {})
     async with programs.run_child(argv, sandbox=sandbox, pass_fds=pass_fds, **options) as child:
         yield child
 
@@ -50,8 +48,8 @@ async def try_once() -> None:
     """Write a file as a copy would: as root, into another user's directory. Raises ShoalError or OSError."""
     with tempfile.TemporaryDirectory(prefix="shoal-sandbox-") as directory:
         os.chown(directory, _OTHER_USER, _OTHER_USER)
-        # Not touch: with Rust coreutils it is a link to one program for all commands, and `running` resolves links.
-        write = [*PYTHON, "-c", "import sys; sys.tracebacklimit = 0; open('/volume/file', 'w').close()"]
+        # Python and Shoal's code must work in the sandbox too, because copies need both.
+        write = interpreter.command("worker.volumes.writetest", "/volume/file")
         async with run_child(write, WRITE, writable={"/volume": Path(directory)}) as child:
             code, errors = await child.result()
     if code:

@@ -11,17 +11,14 @@ import os
 import socket
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from api.rules.backups import Credentials
+from base import interpreter
 from base.supervise import run_alongside
 from worker.engine.runtime.bubblewrap import memory_file
 from worker.volumes import programs
-from worker.volumes.sandbox import PYTHON
 
-COMMAND: Final = Path(__file__).with_name("sftpcommand.py")
-"""The sandbox needs this file."""
 _DESCRIPTORS: Final = 3
 
 
@@ -55,7 +52,7 @@ async def serve_sessions(login: str, port: int, credentials: Credentials) -> Asy
         ours, theirs = map(stack.enter_context, socket.socketpair(type=socket.SOCK_SEQPACKET))
         ours.setblocking(False)
         # restic splits the command at spaces, and the option is a field of CSV, in which `"` has a meaning.
-        command = " ".join(f"'{word}'" for word in (*PYTHON, COMMAND, theirs.fileno()))
+        command = " ".join(f"'{word}'" for word in interpreter.command("worker.volumes.sftpcommand", theirs.fileno()))
         sessions = Sessions(f"--option=sftp.command={command}", theirs.fileno(), [])
         async with run_alongside(_serve_sessions(ours, [*ssh, "-s", login, "sftp"], sessions.errors)):
             yield sessions

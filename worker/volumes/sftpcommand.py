@@ -6,12 +6,12 @@ them (`sftp.py`), and closes the third descriptor when ssh has ended.
 
 import os
 import socket
-import sys
 
-if __name__ == "__main__":
+
+def main(daemon: str) -> None:
     has_ended, for_daemon = os.pipe()
     handed_over = [0, 1, for_daemon]
-    socket.send_fds(socket.socket(fileno=int(sys.argv[1])), [b"\n"], handed_over)
+    socket.send_fds(socket.socket(fileno=int(daemon)), [b"\n"], handed_over)
     for descriptor in handed_over:
         os.close(descriptor)
     os.read(has_ended, 1)

@@ -4,11 +4,11 @@ only. Arguments: seconds, then pairs of a cgroup file and the value that thaws i
 import contextlib
 import os
 import select
-import sys
 
-if __name__ == "__main__":
-    readable, _, _ = select.select([0], [], [], float(sys.argv[1]))
+
+def main(seconds: str, *pairs: str) -> None:
+    readable, _, _ = select.select([0], [], [], float(seconds))
     if not (readable and os.read(0, 1)):
-        for path, value in zip(sys.argv[2::2], sys.argv[3::2], strict=True):
+        for path, value in zip(pairs[::2], pairs[1::2], strict=True):
             with contextlib.suppress(OSError), open(path, "w", encoding="ascii") as file:
                 file.write(value)

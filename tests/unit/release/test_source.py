@@ -40,13 +40,18 @@ def test_a_wheel_from_a_source_distribution_has_the_source_of_the_clone(tmp_path
     (sdist,) = (tmp_path / "dist").iterdir()
     unpack(sdist.read_bytes(), tmp_path / "dist")
     tree = sdist.with_name(sdist.name.removesuffix(".tar.gz"))
+    (tree / "build/lib/api").mkdir(parents=True)  # as a build of 0.9.0 has left it
+    (tree / "build/lib/api/__init__.py").touch()
     python(tree, "from setuptools import build_meta; build_meta.build_wheel('dist')")
     with zipfile.ZipFile(next((tree / "dist").iterdir())) as wheel:
         wheel.extractall(tmp_path / "installed")
 
-    assert source.is_complete(tmp_path / "installed")
-    assert files(source.build_archive(tmp_path / "installed")) == expected
-    assert source.package_version(tmp_path / "installed") == source.package_version(tmp_path)
+    (metadata,) = (tmp_path / "installed").glob("shoal-*.dist-info")
+    assert {path.name for path in (tmp_path / "installed").iterdir()} == {"shoal", metadata.name}
+    assert (metadata / "top_level.txt").read_text() == "shoal\n"
+    assert source.is_complete(tmp_path / "installed/shoal")
+    assert files(source.build_archive(tmp_path / "installed/shoal")) == expected
+    assert source.package_version(tmp_path / "installed/shoal") == source.package_version(tmp_path)
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="needs git")

@@ -17,7 +17,7 @@ from daemon import VERSION, version
 from lab.paths import ROOT
 
 pytestmark = pytest.mark.skipif(not shutil.which("git"), reason="needs git")
-FILES = ("setup.py", "pyproject.toml", "README.md", ".gitattributes")
+FILES = ("setup.py", "shoal.py", "pyproject.toml", "README.md", ".gitattributes")
 FILES += ("daemon/__init__.py", "daemon/source.py", "daemon/version.py")
 NOON = "2026-12-26T12:00:00Z"
 
@@ -136,7 +136,7 @@ def test_a_wheel_from_a_source_distribution_has_the_commit(repository, tmp_path)
         installed = tmp_path / f"from-{source.name}"
         with zipfile.ZipFile(source / f"dist/shoal-{expected}-py3-none-any.whl") as wheel:
             wheel.extractall(installed)
-        assert commit_of(installed) == f"{head(repository)}-dirty"
+        assert commit_of(installed / "shoal") == f"{head(repository)}-dirty"
 
 
 def test_shoald_prints_version_and_commit():

@@ -10,17 +10,14 @@ from importlib import import_module
 import pytest
 
 from api import errors
-from api.client import stackcli
 from api.rpc import errors as rpc_errors
 from api.types.base import Record
 from api.types.ca import Signer
 from api.types.dataplane import OverlayChange
-from base import unprivileged
 from cli.commands import COMMANDS
 from manager import forward, operations
 from tests.wirenames import pins, source
 from worker.engine.networks.proxy import client
-from worker.engine.runtime import zygote_link
 
 NOT_ENCODED = {Record, operations.Operation, OverlayChange, Signer}
 """Records that are never sent or stored themselves."""
@@ -71,14 +68,11 @@ def test_modules_named_in_strings_exist():
 
 
 def test_commands_and_the_entry_point_exist():
-    entry_point = tomllib.loads((source.ROOT / "pyproject.toml").read_text())["project"]["scripts"]["shoald"]
-    assert entry_point == "daemon.main:main", "installed `shoald` scripts import this"
-    for target in (entry_point, *(f"cli.{command.entry_point}" for command in COMMANDS.values())):
+    scripts = tomllib.loads((source.ROOT / "pyproject.toml").read_text())["project"]["scripts"]
+    for target in (*scripts.values(), *(f"cli.{command.entry_point}" for command in COMMANDS.values())):
         module, _, function = target.partition(":")
         assert callable(getattr(import_module(module), function))
 
 
-def test_programs_named_by_path_exist():
-    for path in (unprivileged.PROGRAM, stackcli.BECOME, client.PROGRAM, zygote_link.SCRIPT):
-        assert path.is_file()
+def test_the_files_of_the_userland_proxy_exist():
     assert client.version(), "it reads the relay's files by name"

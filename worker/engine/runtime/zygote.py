@@ -1,6 +1,6 @@
 """The zygote: a small single-threaded process that forks a monitor for each container or exec, and the check runner.
 
-Run as `python -I -S zygote.py FD RUNTIME FILES SCRATCH`; the daemon itself has threads and must never fork. FD is a
+The daemon itself has threads and must never fork. The zygote's arguments are FD, RUNTIME, FILES and SCRATCH. FD is a
 SOCK_SEQPACKET socket to the daemon: each message is a monitor's plan (JSON) with a descriptor, the monitor's control
 connection. RUNTIME is the OCI runtime's program; all monitors share a sealed copy. FILES is the limit of open files for
 containers. SCRATCH.PID is the directory of the warm-up. The zygote ends with the daemon; its monitors do not. Standard
@@ -14,10 +14,7 @@ import os
 import resource
 import signal
 import socket
-import sys
 from typing import NoReturn
-
-sys.path.append(os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))))
 
 from worker.engine.runtime import checkrunner, inheritance, memfd, monitor, nulldevice, warmup
 
@@ -45,7 +42,7 @@ def serve(daemon: socket.socket, program: str) -> None:
         if len(descriptors) != 1:
             continue
         connection = socket.socket(fileno=descriptors[0])
-        if os.fork() == 0:
+        if os.fork() == 0:  # noqa: TID251 - it has no threads
             daemon.close()
             plan = monitor.read_plan(message)
             if plan.get("check_runner"):
@@ -62,9 +59,9 @@ def _run_checks(program: str, connection: socket.socket, null: int) -> NoReturn:
         os._exit(0)
 
 
-if __name__ == "__main__":
+def main(descriptor: str, runtime: str, files: str, scratch: str) -> None:
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (int(sys.argv[3]), hard))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (int(files), hard))
     inheritance.reset()
-    warmup.run(f"{sys.argv[4]}.{os.getpid()}")  # the zygote of a killed daemon may still use its own
-    serve(socket.socket(fileno=int(sys.argv[1])), memfd.copy(sys.argv[2]))
+    warmup.run(f"{scratch}.{os.getpid()}")  # the zygote of a killed daemon may still use its own
+    serve(socket.socket(fileno=int(descriptor)), memfd.copy(runtime))

@@ -6,16 +6,15 @@ import asyncio
 import json
 import logging
 import socket
-import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
 from api.errors import Internal
-from base import openfiles
+from base import interpreter, openfiles
 
 log = logging.getLogger(__name__)
-SCRIPT = Path(__file__).with_name("zygote.py")
+PROGRAM = "worker.engine.runtime.zygote"
 _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8"}
 _SEND_TRIES = 200
 
@@ -79,14 +78,9 @@ class ZygoteLink:
         with theirs:
             try:
                 self._process = await asyncio.create_subprocess_exec(
-                    sys.executable,
-                    "-I",
-                    "-S",
-                    str(SCRIPT),
-                    str(theirs.fileno()),
-                    self._runtime,
-                    str(openfiles.inherited_limit()),
-                    str(self._scratch),
+                    *interpreter.command(
+                        PROGRAM, theirs.fileno(), self._runtime, openfiles.inherited_limit(), self._scratch
+                    ),
                     pass_fds=[theirs.fileno()],
                     stdin=asyncio.subprocess.DEVNULL,
                     env=_ENVIRONMENT,

@@ -143,9 +143,9 @@ def _write_report(options: Mapping[str, int], values: Mapping[str, list[bytes]])
     os.write(options["report"], b"".join(items))
 
 
-def main() -> None:
-    command = {"prescan": prescan, "serve": serve, "prepare": prepare, "check": check}[sys.argv[1]]
-    options = {name: int(value) for name, _, value in (word.partition("=") for word in sys.argv[2:])}
+def main(command_name: str, *words: str) -> None:
+    command = {"prescan": prescan, "serve": serve, "prepare": prepare, "check": check}[command_name]
+    options = {name: int(value) for name, _, value in (word.partition("=") for word in words)}
     if os.path.isdir(ORIGINAL):
         options["original"] = os.open(ORIGINAL, os.O_RDONLY | os.O_DIRECTORY)
     sys.meta_path.clear()  # an import, as for a traceback, would find its module in the volume

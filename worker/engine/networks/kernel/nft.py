@@ -12,10 +12,10 @@ import os
 import socket
 import struct
 import subprocess
-import sys
 import threading
 
 from api.errors import Internal
+from base import interpreter
 from base.offload import Pool
 from worker.engine.networks.kernel import nfthelper
 from worker.engine.networks.kernel.nfthelper import receive_frame, send_frame
@@ -56,7 +56,7 @@ class _Helper:
             with theirs, open("/proc/self/ns/net", "rb") as namespace:
                 passed = (theirs.fileno(), namespace.fileno())
                 process = subprocess.Popen(
-                    [sys.executable, "-I", "-S", nfthelper.__file__, *map(str, passed)],
+                    interpreter.command(nfthelper.__name__, *passed),
                     pass_fds=passed,
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.DEVNULL,

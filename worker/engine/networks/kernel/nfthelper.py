@@ -1,4 +1,4 @@
-"""The helper process that calls libnftables for the daemon. Run as `python -I -S nfthelper.py CONTROL NAMESPACE`.
+"""The helper process that calls libnftables for the daemon. Its arguments are CONTROL and NAMESPACE.
 
 libnftables cannot run in the daemon: it passes its netlink socket to `select()`, which aborts the process if the
 descriptor is 1024 or higher, and it calls `exit()` if it cannot open that socket. This process has few
@@ -27,9 +27,7 @@ import sys
 import threading
 import time
 
-if __name__ == "__main__":
-    sys.path.append(os.path.normpath(os.path.join(os.path.abspath(__file__), *[os.pardir] * 5)))
-
+from base import interpreter
 from base.libc import check, libc, limit_arenas
 
 TEXT, JSON = 0, 1
@@ -141,7 +139,7 @@ def _run_in_new_process(kind: int, commands: bytes) -> tuple[int, bytes]:
     """Returns the type and body of the response. The process inherits the calling thread's network namespace."""
     import subprocess  # most helpers never need it
 
-    command = [sys.executable, "-I", "-S", __file__, _ONCE, str(os.getpid()), str(kind)]
+    command = interpreter.command(__name__, _ONCE, os.getpid(), kind)
     try:
         response = subprocess.check_output(command, input=commands)
     except (OSError, subprocess.CalledProcessError) as error:
@@ -275,7 +273,7 @@ class _Server:
                     os.close(descriptor)
 
 
-def _main(control: int, namespace: int) -> None:
+def _serve_daemon(control: int, namespace: int) -> None:
     limit_arenas(1)
     server = _Server()
     server.enter_namespace(namespace)
@@ -283,8 +281,8 @@ def _main(control: int, namespace: int) -> None:
     os._exit(0)  # threads may still be inside the library
 
 
-if __name__ == "__main__":
-    if sys.argv[1] == _ONCE:
-        _serve_one_request(int(sys.argv[2]), int(sys.argv[3]))
+def main(*arguments: str) -> None:
+    if arguments[0] == _ONCE:
+        _serve_one_request(*map(int, arguments[1:]))
     else:
-        _main(int(sys.argv[1]), int(sys.argv[2]))
+        _serve_daemon(*map(int, arguments))

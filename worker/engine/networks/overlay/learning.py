@@ -11,19 +11,17 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
-import json
 import logging
 import os
 import select
 import socket
 import subprocess
-import sys
 import time
 from contextlib import suppress
 from ipaddress import IPv6Address
 from pathlib import Path
 
-from base import privileges
+from base import interpreter, privileges
 from worker.engine.networks.kernel.rtnl import NEIGHBOUR_GROUP, RouteSocket
 from worker.engine.networks.overlay import vxlan
 from worker.engine.syscalls import netns
@@ -35,7 +33,6 @@ DELAY_S = 5.0
 POLL_S = 0.25
 EXIT_S = 1.0
 """For this long, the lock may still belong to the daemon that has just exited."""
-_PROGRAM = f"import json, sys; sys.path[:] = json.loads(sys.argv[1]); from {__name__} import main; main(*sys.argv[2:])"
 
 
 class Standby:
@@ -47,8 +44,7 @@ class Standby:
             directory: has the namespaces of the overlays.
             lock: the file that a running daemon has locked.
         """
-        search = [*(path or os.getcwd() for path in sys.path), str(Path(__file__).parents[4])]
-        self._arguments = (json.dumps(search), str(directory), str(lock))
+        self._arguments = (directory, lock)
         self._log = directory.with_name("overlay-standby.log")
         self._process: subprocess.Popen[bytes] | None = None
         self._pipe: tuple[int, int] | None = None
@@ -58,7 +54,7 @@ class Standby:
         """Idempotent."""
         if self._process is not None and self._process.poll() is None:
             return
-        command = (sys.executable, "-I", "-S", "-c", _PROGRAM, *self._arguments)
+        command = interpreter.command(__name__, *self._arguments, libraries=True)
         try:
             self._pipe = self._pipe or os.pipe()
             with self._log.open("ab") as errors:

@@ -15,13 +15,13 @@ import secrets
 import signal
 import socket
 import struct
-import sys
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache, partial
 from pathlib import Path
 from typing import TypeVar
 
 from api.errors import Internal
+from base import interpreter
 from base.libc import pidfd_open, pidfd_send_signal
 from base.offload import Pool
 from base.oldcode import replaced_files
@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 RESPONSE_S = 5.0
-PROGRAM = Path(__file__).with_name("main.py")
+PROGRAM = "worker.engine.networks.proxy.main"
 _CREDENTIALS = struct.Struct("3i")
 _ENVIRONMENT = {"LC_ALL": "C.UTF-8"}
 
@@ -41,7 +41,8 @@ _ENVIRONMENT = {"LC_ALL": "C.UTF-8"}
 def version() -> str:
     """Version of the proxy that this program would start. Every change of the proxy's files changes it."""
     files = [Path(__file__).parents[2] / "runtime" / "reactor.py"]
-    files += [PROGRAM.with_name(f"{name}.py") for name in ("main", "channel", "datagrams", "header", "stream", "table")]
+    names = ("main", "channel", "datagrams", "header", "stream", "table")
+    files += [Path(__file__).with_name(f"{name}.py") for name in names]
     return hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()[:16]
 
 
@@ -243,9 +244,8 @@ class ProxyClient:
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = self._directory / f"{secrets.token_hex(4)}.sock"
         process = await asyncio.create_subprocess_exec(
-            sys.executable, "-I", "-S", str(PROGRAM), str(path), version(),
-            stdin=asyncio.subprocess.DEVNULL, env=_ENVIRONMENT, cwd="/",
-        )  # fmt: skip
+            *interpreter.command(PROGRAM, path, version()), stdin=asyncio.subprocess.DEVNULL, env=_ENVIRONMENT, cwd="/"
+        )
         if await process.wait():
             raise Internal(f"failed to start the proxy: {_take_crash_message(path)}")
         link = await self._connect(path)

@@ -1,7 +1,7 @@
 """The proxy: passes connections and datagrams of some published ports to tasks or containers, some connections with a
 PROXY protocol header.
 
-Run as `python -I -S main.py SOCKET VERSION`. The command returns as soon as the proxy listens at SOCKET; the proxy runs
+Its arguments are SOCKET and VERSION. The command returns as soon as the proxy listens at SOCKET; the proxy runs
 on in the background. It does not need the daemon: if the daemon dies, the next daemon finds the proxy by its socket.
 The proxy ends after it was told to retire and its last connection has ended. `channel.py` describes the daemon's
 messages. Standard library only.
@@ -18,14 +18,11 @@ import random
 import resource
 import signal
 import socket
-import sys
 import time
 import traceback
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
-
-sys.path.append(os.path.normpath(os.path.join(os.path.abspath(__file__), *[os.pardir] * 5)))
 
 from base.libc import check, libc
 from base.privileges import Capability, keep_only_capabilities
@@ -299,7 +296,7 @@ def _enter(namespace: int) -> None:
 def main(path: str, version: str) -> None:
     """Start the proxy as a background process; return when the proxy listens at `path`."""
     ready, notify = os.pipe()
-    if os.fork() != 0:
+    if os.fork() != 0:  # noqa: TID251 - it has no threads
         os.close(notify)
         os._exit(0 if os.read(ready, 1) else 1)
     try:
@@ -332,7 +329,3 @@ def _detach() -> None:
     os.chdir("/")
     for each in (signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
         signal.signal(each, signal.SIG_IGN)
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])
