@@ -142,6 +142,8 @@ _HTTP: Final = (
     "its release lacks the setting {name}|upgrade it",
 )
 _DEPLOYMENTS: Final = (
+    "the leader could not run the check of revision {n}|the leader could not check revision {n} in time",
+    "killed by signal {n}|ModuleNotFoundError|ImportError|MemoryError|No module named '{name}'",
     "the deployment of {name} failed|{name}: failed, rolled back|{name}: rolled back|{name}: its last output",
     "{url} worked before it, and {n} s after it|port {n}/{name} worked before it, and {n} s after it",
     "{url} is still broken|port {n}/{name} is still broken",
@@ -228,7 +230,7 @@ OWN_CHECKS: Final = frozenset(
 QUOTING_CHECKS: Final = frozenset(
     "log-receiver registry-login host daemon overlay proxy route certificate unprocessable update crash-loop "  # noqa: SIM905
     "missing-tasks run-failed eviction volume-move standby old-copy backup backup-check site-backup backup-lock "
-    "volume-notice".split()
+    "volume-notice deployment-unchecked".split()
 )
 """All others. The checks of later releases count as such too."""
 _OTHER_REASONS: Final = (

@@ -241,6 +241,8 @@ class RevisionView(Api, kw_only=True):
     judged_by_leader: bool = False
     awaits_leader: bool = False
     """It is interrupted, and the leader has yet to give its verdict."""
+    check_failed: bool = False
+    """It is interrupted, and the leader could not run its check."""
 
     def commit_of(self, service: str) -> str:
         return self.other_commits.get(service, self.commit)

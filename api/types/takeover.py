@@ -52,6 +52,8 @@ class PendingVerdict(Spec, frozen=True, kw_only=True):
     restoration: Restoration | None = None
     certificate: str = ""
     """The client's, if that is a stack's."""
+    error: str = ""
+    """Why the leader's last attempt to check the deployment has failed."""
 
     @property
     def restorable(self) -> list[ServiceSpec]:

@@ -12,8 +12,8 @@ from api.types.takeover import Takeover
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
 
-RunProgram = Callable[[Takeover], Coroutine[Any, Any, None]]
-"""Returns when the program has ended. A cancellation kills it."""
+RunProgram = Callable[[Takeover], Coroutine[Any, Any, str]]
+"""Returns the program's error, or "" if it has succeeded. A cancellation kills it."""
 
 
 async def run(run_program: RunProgram, member: SwarmMember) -> None:

@@ -6,8 +6,11 @@ import asyncio
 import secrets
 import time
 from collections.abc import Collection
+from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from api.errors import OutOfSequence, Unavailable
 from api.types.stacks import StackLock, StackRevision
@@ -27,6 +30,7 @@ PROGRAMS_MAX: Final = 4
 """At a time. Each is a Python process, and a manager may be a small host."""
 PER_CERTIFICATE_MAX: Final = 2
 """Previews that never start must not keep the verdict from the other stacks."""
+ERROR_CHARACTERS_MAX: Final = 300
 
 
 class _Run(NamedTuple):
@@ -87,8 +91,11 @@ class TakeoverLoop:
         async with run_alongside(self._run_program(order)) as program:
             while not program.done() and _has_lock(store, order):
                 await asyncio.wait([program], timeout=LOOK_S)
-            if program.done():
-                program.result()
+            # It releases the lock just before it exits, and its error must not be lost then.
+            await asyncio.wait([program], timeout=LOOK_S)
+            if program.done() and (error := program.result()):
+                with suppress(Unavailable, OutOfSequence):  # the next leader tries again
+                    await store.update(Component.CONTROL_API, partial(_record_error, revision.id, error))
 
 
 def _has_room(running: Collection[_Run], certificate: str) -> bool:
@@ -111,3 +118,11 @@ def _lock(revision_id: str, token: str, batch: Batch) -> Takeover | None:
                 stack=revision.stack, revision=revision.number, token=token, age_s=age_s, pending=revision.pending
             )
     return None
+
+
+def _record_error(revision_id: str, error: str, batch: Batch) -> None:
+    """The error is no fault if the revision has its result, or if a client has taken the stack meanwhile."""
+    error = error[:ERROR_CHARACTERS_MAX]
+    for revision in takeover.find_abandoned(batch.view, batch.now):
+        if revision.id == revision_id and revision.pending is not None and revision.pending.error != error:
+            batch.put(replace(revision, pending=replace(revision.pending, error=error)))

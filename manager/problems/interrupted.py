@@ -20,12 +20,17 @@ def deployment_problems(view: View, now: int) -> Iterator[Problem]:
         *earlier, last = history.revisions_of_stack(view, stack)
         lock = locks.find_live_lock(view, stack, now)
         is_under_way = last.result is Result.RUNNING and lock is not None and lock.revision == last.number
-        if not _may_be_reported(last) or is_under_way or not _has_stack(view, stack):
+        if not _may_be_reported(last) or not _has_stack(view, stack):
+            continue
+        # The leader keeps trying, and the fault must not end and return with each attempt.
+        if last.result is Result.RUNNING and (lock is None or lock.is_leaders):
+            yield from _report_missing_check(last, now)
+        if is_under_way:
             continue
         if last.result is not Result.RUNNING:
             yield _describe_failure(last)
         else:
-            yield from list(_check_removals(view, last, earlier)) or _check_completeness(last, now)
+            yield from list(_check_removals(view, last, earlier)) or _check_completeness(last)
 
 
 def _may_be_reported(revision: StackRevision) -> bool:
@@ -42,14 +47,27 @@ def _describe_failure(last: StackRevision) -> Problem:
     return swarm_problem("deployment-failed", f"The deployment of {last.stack} has failed", why, hint, part=last.stack)
 
 
-def _check_completeness(last: StackRevision, now: int) -> Iterator[Problem]:
+def _report_missing_check(last: StackRevision, now: int) -> Iterator[Problem]:
+    """A broken version may be live, and its user expects the leader to roll it back."""
+    if last.pending is None or last.judged_by_leader:
+        return
+    if last.pending.error:
+        why = f"the leader could not run the check of revision {last.number}: {last.pending.error}"
+    elif not takeover.awaits_verdict(last, now):
+        why = f"the leader could not check revision {last.number} in time"
+    else:
+        return
+    what = f"The interrupted deployment of {last.stack} is not checked"
+    hint = f"check the site, and deploy again or run shoal rollback {last.stack}"
+    yield swarm_problem("deployment-unchecked", what, why, hint, part=last.stack)
+
+
+def _check_completeness(last: StackRevision) -> Iterator[Problem]:
     if last.judged_by_leader and last.failure is not None and last.failure.not_deployed:
         names = sorted(set(last.failure.not_deployed) & set(last.planned))
         why = f"revision {last.number} has not deployed {', '.join(names) or 'all of its changes'}"
     elif last.judged_by_leader:
         why = f"revision {last.number} has no verdict, because another command has changed the stack"
-    elif last.pending is not None and not takeover.awaits_verdict(last, now):
-        why = f"the leader could not check revision {last.number} in time"
     else:
         return
     hint = f"deploy again, or run shoal rollback {last.stack}"

@@ -70,6 +70,7 @@ CHECKS: Final = HOST_CHECKS | {
     "unprocessable": Check("tasks", FAULT),
     "deployment": Check("updates", FAULT, level=DOWN),
     "deployment-failed": Check("updates", FAULT),
+    "deployment-unchecked": Check("updates", FAULT, 15),
     "deployment-incomplete": Check("updates", WARNING),
     "update": Check("updates", FAULT),
     "update-stalled": Check("updates", FAULT),

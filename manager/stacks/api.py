@@ -168,6 +168,7 @@ class StackApi:
                     other_commits=revision.other_commits,
                     judged_by_leader=revision.judged_by_leader,
                     awaits_leader=left and revision is revisions[-1] and takeover.awaits_verdict(revision, now),
+                    check_failed=left and revision.pending is not None and bool(revision.pending.error),
                 )
             )
             if specs:

@@ -5,7 +5,7 @@ import os
 import socket
 
 
-def main(daemon: str) -> None:
+def main(daemon: str, *_remote_command: str) -> None:
     with socket.socket(fileno=int(daemon)) as control:
         socket.send_fds(control, [b"x"], [0, 1])
         os.close(0)

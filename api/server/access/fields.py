@@ -238,6 +238,7 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "
+        "CheckFailed "
         "JudgedByLeader AwaitsLeader Statuses HttpPorts TakenHosts",
         Addresses=mask_options,
         Worked=mask_options,

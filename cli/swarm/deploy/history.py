@@ -123,7 +123,9 @@ def _format_table(stack: str, history: StackHistory) -> str:
 
 def _format_row(stack: str, revision: RevisionView) -> tuple[str, ...]:
     result = revision.result + (f" (rollback to {revision.rollback_to})" if revision.rollback_to else "")
-    if revision.awaits_leader:
+    if revision.check_failed:
+        result += " (the leader could not check it)"
+    elif revision.awaits_leader:
         result += " (the leader checks it)"
     if revision.judged_by_leader:
         result += " (checked by the leader)"

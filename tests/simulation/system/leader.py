@@ -49,6 +49,8 @@ async def _run_program(world, host, order):
     from cli.swarm.deploy.takeover import verdict
 
     entry = world.note(f"# {host.name} takes over revision {order.revision} of {order.stack}")
+    if world.error_of_leader:
+        return world.error_of_leader
     command, process = client.Command(host, accident=world.accident_of_leader), _Child(host.daemon)
     entry.printed = command.printed
     world.takeovers.append(SimpleNamespace(order=order, command=command))
@@ -58,6 +60,7 @@ async def _run_program(world, host, order):
         process.alive = False
         host.network.changed()
     logging.getLogger(__name__).info("exit status %s\n%s", command.status, command.output)
+    return command.output.strip().rpartition("\n")[2] if command.status else ""
 
 
 def install(world):

@@ -53,6 +53,25 @@ async def list_problems(world):
 
 
 @case
+async def a_check_that_cannot_run_is_a_fault_until_it_has_run(user):
+    world = user.world
+    await start_with(user, WEB)
+    world.error_of_leader = "ModuleNotFoundError: No module named 'cli'"
+    await abandon(user, replace(WEB, setting=2))
+    await world.sleep(90)
+    for _ in range(10):  # also while the leader holds the lock for another attempt
+        report = await list_problems(world)
+        assert f"fault: The interrupted deployment of {STACK} is not checked" in report, report
+        assert "No module named 'cli'" in report
+        await world.sleep(3)
+    assert "the leader could not check it" in (await world.shoal("history", STACK)).output
+    world.error_of_leader = ""
+    assert (await await_leader(world))["Result"] == "succeeded"
+    await world.sleep(10)
+    assert "not checked" not in await list_problems(world)
+
+
+@case
 async def the_leader_rolls_back_a_site_that_gives_500(user):
     world = user.world
     await start_with(user, WEB, WORKER)

@@ -75,6 +75,8 @@ class World:
         self.is_being_restored = False
         """All hosts were lost, and the new swarm is not the site yet."""
         self.takeovers = []
+        self.error_of_leader = ""
+        """With it, the leader's check of a deployment fails at its start."""
         """The runs of the leader's program, each with its order and its command."""
         self.accident_of_leader = None
         """As `Command.accident`, for that program."""

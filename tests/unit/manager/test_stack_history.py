@@ -294,7 +294,7 @@ async def test_the_leader_judges_only_a_recent_deployment_that_has_asked_for_it(
     assert revision.pending.before == history.present_specs(store.view(), "shop")
     late_ns = store.clock.now_ns() + 601 * NS
     assert not takeover.find_abandoned(store.view(), late_ns)
-    assert [problem.key for problem in deployment_problems(store.view(), late_ns)] == ["deployment-incomplete/shop"]
+    assert [problem.key for problem in deployment_problems(store.view(), late_ns)] == ["deployment-unchecked/shop"]
 
 
 async def test_a_client_takes_the_lock_from_the_leader_and_cannot_pose_as_it(swarm: Swarm) -> None:

@@ -77,6 +77,7 @@ def test_every_label_in_the_source_is_known() -> None:
     lines = (Path(__file__).parents[3] / "wirenames/pinned.txt").read_text().splitlines()
     pinned = {line.split()[1] for line in lines if line.startswith("name shoal.") and not line.endswith(".")}
     assert {name for name in pinned if not names.is_service_label(name)} == {
+        "shoal.py",  # a file
         "shoal.follow",
         *names.SET_BY_SHOAL,
         *NOT_LABELS,
