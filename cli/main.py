@@ -23,7 +23,7 @@ INTERRUPTED_STATUS = 130
 def main(argv: Sequence[str] | None = None, program: str = "shoal") -> int:
     """Returns the process's exit status. `program`: see `output.program`."""
     words = list(sys.argv[1:] if argv is None else argv)
-    output.program, output.target_flag, output.has_named_target = program, (), False
+    output.program, output.target_flag, output.docker_flag, output.has_named_target = program, (), (), False
     if isinstance(sys.stdout, io.TextIOWrapper):  # users' text may not fit the locale's encoding
         sys.stdout.reconfigure(errors="backslashreplace")
     try:

@@ -22,19 +22,21 @@ program = "shoal"
 
 target_flag: Sequence[str] = ()
 """The user's `--context` or `-H`, with its value. Without it, a command that a hint names would reach another swarm."""
+docker_flag: Sequence[str] = ()
+"""The same for the docker CLI, whose default is another socket than Shoal's."""
 has_named_target = False
 """The command has printed which swarm it changes."""
 _SWARM_COMMAND: Final = re.compile(
     r"(?<![\w./-])(?:shoald?(?= (?:access|alerts|audit|ca|deploy|env|exec|forward|history|http|logs|ls|node|open|plan|"
     r"promote|ps|restart|rm|rollback|run|scale|site|status|timeline|volume|wireguard)\b)"
-    r"|docker(?= (?:config|node|secret|service|stack) ))"
+    r"|docker(?= (?:config|network (?:create|rm)|node|secret|service|stack|swarm update) ))"
 )
 """Other commands, such as `shoal doctor` and `docker volume rm`, are meant for a certain host."""
 
 
 def with_target(text: str) -> str:
     """Adds `target_flag` to the commands in a message."""
-    if not target_flag:
+    if not target_flag and not docker_flag:
         return text
     return "\n".join(map(_add_target, text.split("\n")))
 
@@ -42,8 +44,14 @@ def with_target(text: str) -> str:
 def _add_target(line: str) -> str:
     if line.lstrip().startswith(LOG_PREFIX):
         return line
+    return _SWARM_COMMAND.sub(_with_flag, line)
+
+
+def _with_flag(match: re.Match[str]) -> str:
+    if match[0] == "docker":
+        return shlex.join(["docker", *docker_flag])
     # `shoald` takes the flag only after the command, and is always installed together with `shoal`.
-    return _SWARM_COMMAND.sub(lambda match: shlex.join([match[0].removesuffix("d"), *target_flag]), line)
+    return shlex.join(["shoal", *target_flag]) if target_flag else match[0]
 
 
 def make_printable(text: str) -> str:

@@ -18,8 +18,9 @@ from api.server import tls
 from api.server.access.identity import Role
 from api.server.app import App
 from api.server.reservedports import ReservedPorts
-from api.wire.hosts import DEFAULT_HOST, split_host
+from api.wire.hosts import split_host
 from base import pem
+from base.hostsocket import DEFAULT_HOST
 from daemon.config.settings import Config
 
 log = logging.getLogger(__name__)

@@ -12,8 +12,8 @@ from urllib.parse import SplitResult, urlsplit
 import msgspec
 
 from api.errors import InvalidArgument, NotFound
-from api.wire.hosts import DEFAULT_HOST
 from base import decoding
+from base.hostsocket import DEFAULT_HOST
 
 DEFAULT_CONTEXT: Final = "default"
 

@@ -18,6 +18,7 @@ from api.types.mountsharing import is_local_volume, written_directories
 from api.types.objects import Task
 from api.types.swarm import Resources, ServiceSpec
 from api.types.victims import HOST_OUT_OF_MEMORY
+from base.hostsocket import DOCKER
 
 GIB = 1 << 30
 _NODE_LABEL = "node.labels."
@@ -127,7 +128,7 @@ def _platforms_hint(task: Task) -> str:
 
 def _plugins_hint(task: Task) -> str:
     names = sorted({name for _, name in task.spec.drivers})
-    return f"docker plugin install {' '.join(names)}, on each node that may run it"
+    return f"{DOCKER} plugin install {' '.join(names)}, on each node that may run it"
 
 
 def _addresses_hint(task: Task) -> str:
@@ -261,7 +262,7 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
         _make_fixed_hint("create the path on each node that may run the task, or mount a volume"),
     ),
     ("failed to initialize logging driver", _make_fixed_hint("start the receiver of its logs, or correct --log-opt")),
-    ("no space left on", _make_fixed_hint("free space on its node: docker system df, docker system prune -a")),
+    ("no space left on", _make_fixed_hint("free space on its node: shoal status --all names what has it")),
     ("out of memory", _memory_hint),
     ("non-zero exit", _make_fixed_hint("see its output: shoal logs {service}")),
     ("unhealthy container", _health_hint),

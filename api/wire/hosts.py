@@ -7,8 +7,6 @@ from collections.abc import Iterable
 
 from api.errors import InvalidArgument
 
-DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
-
 
 def split_host(host: str) -> tuple[str, str, int]:
     """`unix:///path` as ("unix", path, 0), `tcp://address:port` as ("tcp", address, port), `fd://` (the sockets of

@@ -29,10 +29,10 @@ import msgspec
 from api.client.client import Client, Unreachable
 from api.client.target import local_target
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unauthorized, Unavailable
-from api.wire.hosts import DEFAULT_HOST
 from base import decoding
 from base.clock import SystemClock, rfc3339nano
 from base.hostport import join_host_port, split
+from base.hostsocket import DEFAULT_HOST, DOCKER
 from base.mirroredfile import aside_name
 from ca import sealing
 from ca.autolock import FILE as LOCK_FILE
@@ -117,7 +117,7 @@ def run_restore(words: Sequence[str]) -> str:
         force=args.force,
         keep_clients=args.keep_clients,
     )
-    unlock = "unlock it (docker swarm unlock), " if LOCK in backup.files else ""
+    unlock = f"unlock it ({DOCKER} swarm unlock), " if LOCK in backup.files else ""
     return (
         f"restored node {backup.node_id} as it was at {rfc3339nano(backup.created)}, as the only manager of its swarm; "
         f"start shoald, {unlock}then let other managers join"

@@ -20,6 +20,7 @@ from api.client.client import Client, Unreachable
 from api.client.target import local_target
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from api.types.system import SystemInfo
+from base.hostsocket import DOCKER
 from daemon.config import settings as daemon_config
 from daemon.config.replacedocker import CGROUP_PARENT
 from daemon.config.settings import Config
@@ -72,7 +73,7 @@ def end_containers(config: Config, *, dry_run: bool = False) -> None:
                 ) from None
             return
         if about.swarm.local_node_state != "inactive":
-            raise Conflict("this host is a node of a swarm: run docker swarm leave first")
+            raise Conflict(f"this host is a node of a swarm: run {DOCKER} swarm leave first")
         if dry_run:
             return
         for container in client.get("/containers/json", list[dict[str, Any]], all=1):

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from api.client.client import Client
 from api.client.target import local_target
-from api.wire.hosts import DEFAULT_HOST
+from base.hostsocket import DEFAULT_HOST
 from cli import output
 from cli.parser import Parser
 

@@ -13,6 +13,7 @@ from importlib import resources
 from pathlib import Path
 
 from api.errors import Conflict, Internal, InvalidArgument, Unavailable
+from base import hostsocket
 from cli import consent
 from cli.host import cleanup, replacedocker
 from cli.parser import Parser
@@ -25,8 +26,8 @@ DIRECTORY = Path("/etc/systemd/system")
 PACKAGED = Path("/usr/bin/shoald")
 """The program in the units, from Debian's package."""
 PACKAGED_UNITS = (Path("/usr/lib/systemd/system"), Path("/lib/systemd/system"))
-DOCKER_SOCKET = Path("/run/docker.sock")
-DROP_IN = DIRECTORY / "shoald.socket.d" / "docker.conf"
+DOCKER_SOCKET = Path(hostsocket.DOCKER_SOCKET)
+DROP_IN = Path(hostsocket.SOCKET_DROP_IN)
 SYSCTL_FILE = Path("/run/sysctl.d/zz-shoal.conf")
 """The service writes it."""
 GET_DOCKER = "apt install docker-cli || apt install docker.io    # Debian 12 has no docker-cli"
@@ -67,6 +68,7 @@ def install(words: Sequence[str]) -> str:
         packaged = next((unit_path for unit_path in PACKAGED_UNITS if (unit_path / UNITS[0]).exists()), DIRECTORY)
         replacedocker.link(packaged if program == PACKAGED else DIRECTORY, config.data_root)
     if args.docker_socket or replaces:
+        _remove_docker_link()
         _write_file(DROP_IN, f"[Socket]\nListenStream={DOCKER_SOCKET}\n")
     _run_command("systemctl", "daemon-reload")
     _run_command("systemctl", "enable", *UNITS)
@@ -79,7 +81,7 @@ def install(words: Sequence[str]) -> str:
             "service: give the installation to root, or move it\n"
         )
     steps = [] if shutil.which("docker") else [GET_DOCKER]
-    steps += [] if DROP_IN.exists() else ["export DOCKER_HOST=unix:///run/shoal/shoal.sock"]
+    steps += [] if _has_docker_socket() else ["export DOCKER_HOST=unix:///run/shoal/shoal.sock"]
     steps += ["docker run --rm busybox echo hi"]
     return "\n    ".join(["shoald runs, and starts with this host. Try:", *steps])
 
@@ -109,6 +111,7 @@ def uninstall(words: Sequence[str]) -> str:
     if installed := [unit for unit in reversed(UNITS) if _is_known(unit)]:
         _run_command("systemctl", "disable", "--now", *installed)
     replacedocker.unlink()
+    _remove_docker_link()
     for path in (DROP_IN, SYSCTL_FILE, *(DIRECTORY / unit for unit in UNITS)):
         path.unlink(missing_ok=True)
     if DROP_IN.parent.exists():
@@ -165,9 +168,24 @@ def _need_programs(runtime: str) -> None:
         raise Unavailable(f"containers need what is not installed here: apt install {' '.join(missing)}")
 
 
+def _has_docker_socket() -> bool:
+    return DROP_IN.exists() or _has_docker_link()
+
+
+def _has_docker_link() -> bool:
+    """That of `shoal node add`. A dockerd that was installed later has replaced it with its socket."""
+    return DOCKER_SOCKET.is_symlink() and f"unix://{DOCKER_SOCKET.readlink()}" == hostsocket.DEFAULT_HOST
+
+
+def _remove_docker_link() -> None:
+    Path(hostsocket.LINK_CONFIG).unlink(missing_ok=True)
+    if _has_docker_link():
+        DOCKER_SOCKET.unlink()
+
+
 def _need_free(path: Path) -> None:
     """Raises Conflict while another engine answers there."""
-    ours = DROP_IN.exists()
+    ours = _has_docker_socket()
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         if not ours and probe.connect_ex(str(path)) == 0:
             raise Conflict(

@@ -22,8 +22,8 @@ from api.client.relay import open_relay_socket
 from api.client.target import resolve
 from api.errors import Conflict, Forbidden, NotSupported, ShoalError
 from api.types.access import READER, ROLE_HEADER, ROLE_LABEL, STACK
-from api.wire.hosts import DEFAULT_HOST
 from base import logsetup
+from base.hostsocket import DEFAULT_HOST
 from cli import output
 from cli.parser import Parser
 from cli.swarm.common.connection import connect

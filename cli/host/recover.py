@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from api.client.client import Client
 from api.client.target import local_target
 from api.server.routers.recovery import Losses, Removal
-from api.wire.hosts import DEFAULT_HOST
+from base.hostsocket import DEFAULT_HOST
 from cli import consent, output
 from cli.parser import Parser
 

@@ -13,7 +13,7 @@ from api.client.client import Client
 from api.client.target import Target
 from api.errors import ShoalError
 from api.types.system import SystemInfo
-from api.wire.hosts import DEFAULT_HOST
+from base.hostsocket import DEFAULT_HOST, DOCKER
 from base.oldcode import replaced_files
 from cli import output
 from cli.swarm.common.retry import call_with_retries
@@ -43,7 +43,7 @@ def main() -> int:
         try:
             call_with_retries(lambda: _unlock_swarm(key))
         except ShoalError as error:
-            output.warn(f"failed to unlock this manager: {error.message}. Run docker swarm unlock")
+            output.warn(f"failed to unlock this manager: {error.message}. Run {DOCKER} swarm unlock")
     return status
 
 

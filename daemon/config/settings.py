@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.rules.ipam import AddressPools
 from api.types.peers import PEER_PORT
-from api.wire.hosts import DEFAULT_HOST
+from base.hostsocket import DEFAULT_HOST
 from daemon import version
 from daemon.config import configfile, defaults, gc, networking, replacedocker
 from daemon.config.errors import ConfigErrors

@@ -29,6 +29,7 @@ from api.types.usage import HostFinding
 from base import diskerrors, taskhealth
 from base.clock import Clock
 from base.hostport import host_of, split
+from base.hostsocket import DOCKER
 from base.preallocation import spare_bytes
 from base.supervise import OnFailure, TaskOwner, cancel_and_wait
 from ca import client
@@ -241,7 +242,7 @@ class SwarmMember:
         if other:
             return CLONED.format(other)
         if self.agent.is_removed:
-            return "this node was removed from the swarm. Run docker swarm leave --force before it joins again"
+            return f"this node was removed from the swarm. Run {DOCKER} swarm leave --force before it joins again"
         return self.error or clock_fault(self._clock.now_ns(), self.identity.issued_ns, self.agent.problem)
 
     @property

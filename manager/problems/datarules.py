@@ -13,6 +13,7 @@ from api.types.objects import Service, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.volumelocations import SHARE_LABEL
+from base.hostsocket import DOCKER
 from manager.data import stranded
 from manager.data.places import Place, describe_place, is_path, name_for_slot, written_places
 from manager.data.records import record_of, stack_of, unaccepted_changes
@@ -84,7 +85,7 @@ def _check_stranded_data(view: View, service: Service) -> Iterator[Problem]:
             service,
             f"Replica {number} of {name} has left data in volume {volume} on {node}",
             "it was added with an empty volume, and the service lacks what clients wrote to it",
-            f"copy what you need from it, then run on {node}: docker volume rm {volume}. If such data may be lost, "
+            f"copy what you need from it, then run on {node}: {DOCKER} volume rm {volume}. If such data may be lost, "
             f"add the label {DISPOSABLE}=true",
             part=f"stranded/{number}/{volume}/{slot.home}",
         )

@@ -10,6 +10,7 @@ from api.rules import httplabels
 from api.types.objects import Node, Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
+from base.hostsocket import DOCKER
 from manager.problems.datapaths import format_names
 from manager.spec.checks import as_warning, service_problem, swarm_problem
 from manager.spec.underlay import underlay_address_of
@@ -31,7 +32,7 @@ def leaderless_problems(view: View, contacts: Contacts, usage: NodeUsage | None)
     """`usage`: this node's own report."""
     here = _format_node_names(view, [contacts.own]) or "This manager"
     if contacts.is_removed:  # the swarm has others to speak for it
-        hint = f"docker swarm leave --force on {here}, then join it again if it is needed"
+        hint = f"{DOCKER} swarm leave --force on {here}, then join it again if it is needed"
         yield as_warning(swarm_problem("no-leader", f"{here} was removed from the swarm", hint=hint))
         return
     cut_off = {
@@ -68,19 +69,19 @@ def _no_leader_problem(view: View, contacts: Contacts, here: str, at_risk: Colle
     elif not contacts.own:
         # The others have not been asked yet, and may have a quorum.
         why = f"if the other managers have none either, changes fail, {stopped}"
-        hint = "run docker node ls on the other managers, and shoal doctor on each"
+        hint = f"run {DOCKER} node ls on the other managers, and shoal doctor on each"
     elif len(contacts.unreachable) > managers // 2:
         why = f"if those managers are down, {stopped}; if only {here} is cut off, the swarm goes on without it"
-        hint = f"run docker node ls on {lost}: if it works there, check the network of {here}; otherwise start them"
+        hint = f"run {DOCKER} node ls on {lost}: if it works there, check the network of {here}; otherwise start them"
     else:
         # No group of managers that is out of sight can have a quorum.
         why = f"until a majority of the managers is back, changes fail, {stopped}"
         hint = (
             "bring managers back, and run shoal doctor on each. Only if they are lost permanently: "
-            "docker swarm init --force-new-cluster"
+            f"{DOCKER} swarm init --force-new-cluster"
         )
     if is_autolock_on(view) and not contacts.led:
-        hint = f"run docker swarm unlock on each manager that has restarted. Otherwise {hint}"
+        hint = f"run {DOCKER} swarm unlock on each manager that has restarted. Otherwise {hint}"
     if at_risk:
         why = f"{format_names(at_risk)} may be down, with all tasks on unreachable nodes; {why}"
     if lost:

@@ -13,6 +13,7 @@ from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Service, Task, TaskState
 from api.types.overview import Problem
 from base.clock import NS
+from base.hostsocket import DOCKER
 from manager.data.unprotected import reports_left_volumes
 from manager.labels.definitions import MOVE, is_replicated, stays_with_data
 from manager.spec.checks import as_warning, service_problem
@@ -131,7 +132,7 @@ def _hint_for_left_behind(service: Service, move: Move, nodes: Sequence[str]) ->
         arguments = f"{name} --slot {move.slot}" if len(service.slots) > 1 else name
         return (
             f"shoal volume adopt {arguments} {nodes[0]} makes that the current data. If the service has the right "
-            f"data, run on {' and '.join(nodes)}: docker volume rm {' '.join(move.volumes)}"
+            f"data, run on {' and '.join(nodes)}: {DOCKER} volume rm {' '.join(move.volumes)}"
         )
     hint = (
         "each node's copy has other writes, so compare them. If it needs that data, copy it or run the task on "

@@ -26,6 +26,7 @@ from api.types.objects import Eviction, EvictionCause, Hold, Node, NodeState, Se
 from api.types.overview import Problem
 from api.types.usage import BACKGROUND_PROBLEMS_MAX, NodeUsage
 from base.clock import NS
+from base.hostsocket import DOCKER
 from manager.access.expiry import expiry_problems
 from manager.controlapi.pendingreasons import format_duration, list_waiting_tasks
 from manager.cron import schedule as cron
@@ -39,7 +40,7 @@ from manager.problems.alertproblems import alert_problems
 from manager.problems.datapaths import path_problems
 from manager.problems.datarules import data_problems
 from manager.problems.failures import TOLERANCE_NS
-from manager.problems.hostfindings import host_problems
+from manager.problems.hostfindings import TEXT_MAX, host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
 from manager.problems.interrupted import deployment_problems
 from manager.problems.leaderless import Contacts, is_autolock_on, leaderless_problems
@@ -163,8 +164,8 @@ def _find_split_problems(view: View, split: Split) -> Iterator[Problem]:
             "split",
             what=f"A new cluster was forced here, but the old swarm was still running, led from {split.rival_addr}",
             why="there are two swarms; this one takes no nodes from the old one",
-            hint="to keep the old swarm: docker swarm leave --force here, and join it again. To keep this one: stop "
-            "the old managers, then run docker swarm init --force-new-cluster here again",
+            hint=f"to keep the old swarm: {DOCKER} swarm leave --force here, and join it again. To keep this one: stop "
+            f"the old managers, then run {DOCKER} swarm init --force-new-cluster here again",
         )
     for node in view.all(Node):
         if node.manager_status is not None and node.manager_status.raft_id in split.seceded:
@@ -173,7 +174,7 @@ def _find_split_problems(view: View, split: Split) -> Iterator[Problem]:
                 node,
                 f"Manager {node.shown_name} has forced a new cluster, and runs a second swarm",
                 "this swarm has a quorum and ignores it",
-                f"docker swarm leave --force on {node.shown_name}; here: docker node demote {node.id}, "
+                f"{DOCKER} swarm leave --force on {node.shown_name}; here: docker node demote {node.id}, "
                 f"docker node rm --force {node.id}; then join it again",
             )
 
@@ -230,18 +231,17 @@ def _check_nodes(view: View, observations: Observations, now: int) -> Iterator[P
 
 
 def _full_disk(node: Node, usage: NodeUsage, observations: Observations, now: int) -> Problem:
-    """The node's own finding adds who has the space. A message is sent only once, so it waits for that."""
+    """The node's own finding adds who has the space, and what frees it. An alert is sent once, so it waits."""
+    remedy = next((finding.hint[:TEXT_MAX] for finding in usage.findings if finding.check == "disk"), None)
     problem = node_problem(
         "disk",
         node,
         f"The disk of {node.shown_name} is {usage.disk_bytes / usage.disk_size:.0%} full",
         "",
-        "if a volume has grown, enlarge the disk, or take it to another node with shoal volume move. "
-        f"On {node.shown_name}, docker system prune -a removes unused images and stopped containers",
+        remedy or f"to see what has the space, run on {node.shown_name}: {DOCKER} system df -v",
     )
-    is_measured = any(finding.check == "disk" for finding in usage.findings)
     is_new = now - observations.since.get(problem.key, now) < MEASURING_NS
-    return as_warning(problem) if is_new and not is_measured else problem
+    return as_warning(problem) if is_new and remedy is None else problem
 
 
 def _absent_node_problem(view: View, node: Node, observations: Observations, now: int) -> Problem:
@@ -259,7 +259,7 @@ def _absent_node_problem(view: View, node: Node, observations: Observations, now
         what, why = f"Node {name} is {node.status.state.value}", [node.status.message]
         hint = _hint_for_lost(view, node)
     if manager and is_autolock_on(view):  # a locked manager looks like one that is off
-        hint = f"if {name} has restarted, it is locked: run docker swarm unlock there. Otherwise {hint}"
+        hint = f"if {name} has restarted, it is locked: run {DOCKER} swarm unlock there. Otherwise {hint}"
     absent_ns = now - observations.since.get(problem_key("node-down", node.id), now)
     drained = node.spec.availability == "drain" and (not manager or absent_ns < DRAINED_MANAGER_NS)
     # The user expects that service on another node, and it stays down until this one returns or a failover.
@@ -339,7 +339,8 @@ def _check_identity(node: Node, now: int) -> Iterator[Problem]:
             f"Node {node.shown_name} is cloned: the hosts at {node.status.addr} and {node.clone_addr} "
             "have its identity",
             f"the second host, at {node.clone_addr}, is refused and gets no tasks",
-            "on the copy, where docker info shows the error: docker swarm leave --force, then join it as a new node",
+            f"on the copy, where {DOCKER} info shows the error: {DOCKER} swarm leave --force, then "
+            "join it as a new node",
         )
     rejoined_at = node.manager_status.rejoined_at if node.manager_status is not None else 0
     if rejoined_at and now - rejoined_at < REJOINED_NS:

@@ -16,6 +16,7 @@ from api.types.swarm import Mount
 from api.types.volumeidentity import origin_of_directory
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
+from base.hostsocket import DOCKER
 from manager.data import origins
 from manager.data.locations import location_of
 from manager.labels.volumelabels import bind_sources, volume_names
@@ -190,5 +191,5 @@ def check_survivors(old: View, new: View) -> None:
             node = new.node_name(own_set.node_id)
             raise Conflict(
                 f"node {node} has a volume {place.name} that is not the one in the backup's state, for "
-                f"example from a rehearsal. If you do not need it, run there: docker volume rm {place.name}"
+                f"example from a rehearsal. If you do not need it, run there: {DOCKER} volume rm {place.name}"
             )

@@ -12,6 +12,7 @@ from api.types.labelstate import BackupStatus
 from api.types.objects import Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
+from base.hostsocket import DOCKER
 from manager.controlapi.lookup import find_node, find_service
 from manager.data import origins
 from manager.data.membership import may_run
@@ -172,7 +173,7 @@ def _name_conflict(view: View, volume_set: VolumeSet, other: VolumeSet, *, is_fa
     # A removed service stays a member, and a hint needs one that exists.
     owner = min(other.members, key=lambda member: view.service_named(member.service) is None)
     exists = view.service_named(owner.service) is not None
-    removal = f"save what you need of that data, run docker volume rm {' '.join(shared)} on {node}, and try again"
+    removal = f"save what you need of that data, run {DOCKER} volume rm {' '.join(shared)} on {node}, and try again"
     hints = [] if is_failover else ["Use another node"]
     if exists and other.is_replicated:  # a stopped member keeps its node, and may have the newest data
         hints.append(f"For this node, pass --slot {owner.slot}")

@@ -176,18 +176,23 @@ def split_frames(data: bytes) -> list[tuple[int, bytes]]:
 
 
 @contextlib.contextmanager
-def running(*flags: str, checkout: Path | None = None, before: str = "", python: Path | None = None) -> Iterator[Api]:
+def running(
+    *flags: str, checkout: Path | None = None, before: str = "", python: Path | None = None, program: Path | None = None
+) -> Iterator[Api]:
     """A daemon with data of its own, for the length of a block; that of another checkout if one is named.
 
-    `before`: what a shell does in its namespaces first.
+    `before`: what a shell does in its namespaces first. `program`: an installed `shoald`.
     """
     directory = Path(tempfile.mkdtemp(prefix="shoald-"))
     directory.chmod(0o711)  # containers with a user namespace pass as nobody
     path = directory / "s.sock"
     places = ["--data-root", str(directory / "lib"), "--exec-root", str(directory / "run"), "-H", f"unix://{path}"]
+    start = [before + BOOT, python or sys.executable]
+    if program is not None:
+        start = [f'{before}ip link set lo up; exec "$0" "$@"', program]
     with open(directory / "log", "wb") as log:
         process = subprocess.Popen(
-            [*APART, "sh", "-ec", before + BOOT, python or sys.executable, *places, *flags],
+            [*APART, "sh", "-ec", *start, *places, *flags],
             stdout=log,
             stderr=log,
             stdin=subprocess.DEVNULL,

@@ -42,6 +42,7 @@ class Project:
         self.directory = directory / "project"
         self.environment = self.docker.environment
         self.environment["PATH"] = f"{newer('docker').parent}:{self.environment['PATH']}"
+        self.program = SHOALD
         self.prefix: list[str] = []
         """A command that runs `shoald`, such as `nsenter`."""
 
@@ -56,7 +57,7 @@ class Project:
         self.write({name: text.replace(old, new)})
 
     def shoald(self, *words: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
-        command = [*self.prefix, SHOALD, *words]
+        command = [*self.prefix, self.program, *words]
         return subprocess.run(
             command, cwd=self.directory, env=self.environment, input=stdin, capture_output=True, timeout=180
         )

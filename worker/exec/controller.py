@@ -382,7 +382,13 @@ class Controller:
             )
         if error is None or (action is Action.PREPARE and self._ending.is_set()):
             return
-        if action in (Action.PREPARE, Action.START):
+        # A restart is how a user frees a disk that the service has filled, so that disk must not fail the restart.
+        awaits_space = (
+            action is Action.PREPARE
+            and diskerrors.NO_SPACE in error.message
+            and self._barrier.may_free_space(self.task)
+        )
+        if action in (Action.PREPARE, Action.START) and not awaits_space:
             await self._report_start_failure(action, error)
             return
         log.warning("action failed task_id=%s action=%s error=%s", self.task.id, action.value, error)

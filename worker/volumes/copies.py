@@ -23,6 +23,7 @@ from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumepeers import VolumeInfo
 from base import decoding, faultpoint
 from base.atomicfile import sync_directory, write_durably
+from base.hostsocket import DOCKER
 from base.locks import KeyedLocks
 from base.supervise import to_its_end
 from worker.engine.files.tree import remove_tree
@@ -103,8 +104,8 @@ class Copies:
                 otherwise = "If it is the right data, shoal volume adopt makes it the service's"
                 raise Conflict(
                     f"node {socket.gethostname()} has another volume named {name}, which is never overwritten. "
-                    f"Look at its content. If it is outdated, run docker volume rm {name} on that node, and try again. "
-                    + ("To keep it, choose another name with --to" if is_restore else otherwise)
+                    f"Look at its content. If it is outdated, run {DOCKER} volume rm {name} on that node, "
+                    "and try again. " + ("To keep it, choose another name with --to" if is_restore else otherwise)
                 )
 
     async def install(self, copy_id: str, complete: Complete, generation: int, *, as_old: bool = False) -> None:

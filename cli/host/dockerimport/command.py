@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from api.errors import Cancelled, Forbidden, Upstream
-from api.wire.hosts import DEFAULT_HOST
+from base.hostsocket import DEFAULT_HOST
 from cli.host.dockerimport.apply import Importer, hold_import_lock, list_existing
 from cli.host.dockerimport.dataroot import DataRoot
 from cli.host.dockerimport.owners import root_of

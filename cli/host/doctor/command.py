@@ -21,7 +21,8 @@ from api.server.routers.recovery import Losses
 from api.types.access import ACCESS_PORT, ClientView
 from api.types.site import SiteReport
 from api.types.system import LogRotation, SelfTestResult, StalledPath, SwarmInfo, SystemInfo
-from api.wire.hosts import DEFAULT_HOST, split_host
+from api.wire.hosts import split_host
+from base.hostsocket import DEFAULT_HOST
 from cli.host.doctor import (
     background,
     firewall,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from api.types.system import SelfTestResult
+from base.hostsocket import DOCKER
 from cli.host.doctor.findings import Finding, fault, ok, warning
 
 _LOG = "see the log of shoald (journalctl -u shoald)"
@@ -16,7 +17,7 @@ def diagnose(result: SelfTestResult) -> Finding:
             hint = "install busybox-static, and check the free space of the data root"
             return warning("containers", f"no test container was run: {result.error}", hint)
         case "network":
-            hint = f"remove unused networks (docker network prune), or {_LOG}"
+            hint = f"remove unused networks ({DOCKER} network prune), or {_LOG}"
             return fault("containers", f"a test network could not be created: {result.error}", hint)
         case "dns":
             return fault("containers", f"a test container could not resolve its name: {result.error}", _LOG)

@@ -10,6 +10,7 @@ from api.types.debug import NodeCheck
 from api.types.overview import WARNING, Problem, flatten_problems
 from api.types.swarm_views import NodeView
 from api.types.system import SwarmInfo
+from base.hostsocket import DOCKER
 from cli.host.doctor import datapath
 from cli.host.doctor.findings import Finding, fault, ok, warning
 from manager.spec.checks import HOST_CHECKS, check_of
@@ -64,7 +65,7 @@ def diagnose(facts: SwarmFacts) -> Iterator[Finding]:
             yield ok("swarm", "this host is not part of a swarm")
             return
         case "locked":
-            yield fault("swarm", "this manager is locked (autolock)", "docker swarm unlock")
+            yield fault("swarm", "this manager is locked (autolock)", f"{DOCKER} swarm unlock")
             return
         case "active":
             if swarm.error:
@@ -142,7 +143,7 @@ def _check_managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Findin
             yield fault(
                 "managers",
                 f"{name} accepts connections, but does not respond to the leader",
-                "check docker info there. Get a stack dump of its shoald with kill -USR1, then restart it",
+                f"check {DOCKER} info there. Get a stack dump of its shoald with kill -USR1, then restart it",
             )
         elif probe.took_s > SLOW_S and not busy:
             yield warning(
@@ -189,10 +190,10 @@ def _quorum_hint(count: int, silent: int) -> str:
     start = f"bring managers back, {needed} of {count} are needed"
     if silent >= needed:
         return (
-            f"{start}. They may have a quorum without this host: run docker node ls on theirs. If they are lost "
+            f"{start}. They may have a quorum without this host: run {DOCKER} node ls on theirs. If they are lost "
             'permanently, read "Forcing a new cluster" in the manual'
         )
-    return f"{start}. Only if they are lost permanently: docker swarm init --force-new-cluster on one that is left"
+    return f"{start}. Only if they are lost permanently: {DOCKER} swarm init --force-new-cluster on one that is left"
 
 
 def _own_delay(facts: SwarmFacts) -> float:

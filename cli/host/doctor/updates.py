@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from base.hostsocket import DOCKER
 from base.oldcode import replaced_files
 from base.programs import ProgramError, run_program
 from cli.host.doctor.findings import Finding, warning
@@ -22,7 +23,7 @@ _HELPERS = {
     "/base/unprivileged_main.py": DAEMON,
 }
 """By the end of an argument. A helper that each new daemon replaces counts as the daemon."""
-_RESTART = "systemctl restart shoald. Containers keep running; a manager with autolock needs docker swarm unlock"
+_RESTART = f"systemctl restart shoald. Containers keep running; a manager with autolock needs {DOCKER} swarm unlock"
 _HINTS = {
     MONITORS: "they accept no network connections. To replace them, run shoal node reboot",
     HTTP_PROXY: "unless shoal http shows an error, a new process takes over, and this one finishes its connections",

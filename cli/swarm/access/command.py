@@ -32,7 +32,7 @@ from cli import output
 from cli.consent import confirm
 from cli.output import make_printable
 from cli.parser import Parser
-from cli.swarm.access import context, gitexclude
+from cli.swarm.access import context, gitexclude, port
 from cli.swarm.common.connection import connect
 
 PATH: Final = "/swarm/access"
@@ -181,8 +181,9 @@ def _add_client(client: Client, args: argparse.Namespace) -> str:
         READER: "a reader",
         STACK: f"limited to the stack {stack}",
     }[role]
+    firewalls = "".join(f"  {make_printable(line)}\n" for line in port.open_on_managers(client))
     return (
-        f"{args.name} is {rights}, at {context.host_url(address)}. Firewalls must allow that TCP port.\n"
+        f"{args.name} is {rights}, at {context.host_url(address)}. Firewalls must allow that TCP port.\n{firewalls}"
         f"{make_printable(str(target))} has the private key, so pass it on privately. On the client, run:\n"
         f"  docker context import prod {shlex.quote(make_printable(target.name))} && docker context use prod"
     )

@@ -7,7 +7,7 @@ import contextlib
 import os
 import socket
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Network, ip_address
 from typing import Any, Final
 
@@ -20,12 +20,14 @@ from api.types.labels import SSH
 from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
 from api.types.system import SwarmInfo, SystemInfo
 from api.types.wireguard import LINK, PORT, SUBNET, WireGuardChange, WireGuardStatus
+from base.hostsocket import DOCKER
 from cli import output
 from cli.consent import confirm
 from cli.swarm import wireguard
 from cli.swarm.common.connection import connect
-from cli.swarm.nodes import contexts, facts, firewall, packages, promotion, swarm, tunnel, vxlan
+from cli.swarm.nodes import contexts, dockercli, facts, firewall, packages, promotion, swarm, tunnel, vxlan
 from cli.swarm.nodes.buildcache import Manager, managers_among
+from cli.swarm.nodes.dockercli import Step
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.remove import undo_join
 from cli.swarm.nodes.state import FIREWALL, RESTORE, address_of, is_healthy, is_manager, labels_of, name_of
@@ -33,8 +35,6 @@ from cli.swarm.nodes.state import FIREWALL, RESTORE, address_of, is_healthy, is_
 CLOCK_S: Final = 30
 CONNECT_S: Final = 3.0
 _DOCTOR: Final = "if command -v shoal >/dev/null; then exec shoal doctor; else exec shoald doctor; fi"
-
-Step = tuple[str, Callable[[], object]]
 
 
 def add(args: argparse.Namespace) -> str:
@@ -176,10 +176,11 @@ class _Addition:
         state = "" if info.local_node_state == "active" else f" ({info.local_node_state}: {info.error})"
         raise Conflict(
             f"{self._host.name} is in another swarm, or was removed from this one while it was down{state}. "
-            f"To take it out, run this there: docker -H unix://{SOCKET} swarm leave --force"
+            f"To take it out, run this there: {DOCKER} swarm leave --force"
         )
 
     def warnings(self) -> Iterator[str]:
+        yield dockercli.describe_other_engine(self._host, self.facts)
         if self._skew_s > CLOCK_S:
             yield f"the clock of {self._host.name} differs from this one by {self._skew_s:.0f} s"
         if not self.facts.firewall and not self._encrypts and ip_address(self._address).is_global:
@@ -289,11 +290,7 @@ class _Addition:
             yield f"install {package}, and HAProxy, busybox-static, rsync, bubblewrap, restic and wg", self._install
         elif not host_facts.has_socket:
             yield "start shoald", self._start
-        if self.role == "manager" and not host_facts.has_docker and host_facts.has_apt:
-            yield "install the docker CLI, for clients over SSH", lambda: packages.install_docker_cli(host)
-        if self.role == "manager" and host.user != "root":
-            text = f"add {host.user} to the group docker, for clients over SSH"
-            yield text, lambda: host.run('usermod -aG docker "$1"', host.user, what="add the user to the group")
+        yield from dockercli.list_steps(host, host_facts)
 
     @property
     def _manager(self) -> Client:
@@ -359,6 +356,7 @@ class _Addition:
             labels[RESTORE] = "active"
         swarm.update(self._manager, self._node_id, labels)
         swarm.wait(list_missing, self._args.timeout)
+        self._open_for_new_nodes()
         node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
         # An earlier run may have ended between the join and this label. But so may a user have paused the node.
         if node.spec["Availability"] == "pause" and RESTORE not in labels_of(node):
@@ -369,6 +367,17 @@ class _Addition:
                 output.warn(f"an earlier node had this address. Remove it: shoal node remove {other.id}")
         if self.role == "manager" and sum(map(is_manager, self._manager.get("/nodes", list[NodeView]))) == 2:
             output.warn("a swarm with two managers needs both. Add a third one")
+
+    def _open_for_new_nodes(self) -> None:
+        """Another command may have added a host since this one made its plan. Each of them looks only after its own
+        node is ready and has its labels, so the later one finds the other, and changes both firewalls."""
+        known = {self._node_id, *(member.id for member in self._others)}
+        nodes = self._manager.get("/nodes", list[NodeView])
+        new = [member for member in nodes if member.id not in known and address_of(member)]
+        self._others += new
+        if new and self.facts.firewall:
+            self._open()
+        swarm.change_firewalls(swarm.with_firewalls(new), self._address, swarm.data_port(self._client))
 
     def _ensure_wireguard(self) -> None:
         if self._client is not None:

@@ -11,14 +11,29 @@ import msgspec
 
 from api.rules.iptables import read_input
 from base import decoding
+from base.hostsocket import DOCKER_SOCKET, LINK_CONFIG, SOCKET_DROP_IN
 
 OLDEST: Final = {"debian": (12,), "ubuntu": (24, 4)}
 OLDEST_KERNEL: Final = (5, 15)
 ARCHITECTURES: Final = ("amd64", "arm64")
 FREE_MB_MIN: Final = 1024
 
-SCRIPT: Final = r"""
-set +eu
+# A docker unit that is only stopped may start again, so it keeps its socket. A file on which nothing listens is free.
+_DOCKER_SOCKET: Final = f"""
+if [ -e {SOCKET_DROP_IN} ]; then
+    echo docker_socket=own
+elif systemctl show --property=LoadState docker.socket docker.service snap.docker.dockerd.service |
+    grep -qvE '^(LoadState=(masked|not-found))?$'; then
+    echo docker_socket=foreign
+elif [ "$(readlink {DOCKER_SOCKET})" = "$1" ]; then
+    [ -e {LINK_CONFIG} ] && echo docker_socket=own || echo docker_socket=free
+elif [ -L {DOCKER_SOCKET} ] || [ -d {DOCKER_SOCKET} ] || grep -qE ' (/var)?{DOCKER_SOCKET}$' /proc/net/unix; then
+    echo docker_socket=foreign
+else
+    echo docker_socket=free
+fi
+"""
+_FACTS: Final = r"""
 . /etc/os-release
 has() { command -v "$1" >/dev/null && echo true || echo false; }
 echo "system=$ID"
@@ -43,8 +58,9 @@ echo "routes=$(ip -4 -o route show | awk '$1 ~ "/" && !/ dev shoal-wg / { printf
 echo "iptables=$(iptables -w -S | tr '\n' '\t')"
 ufw status | grep -q '^Status: active' && echo firewall=ufw
 firewall-cmd --state >/dev/null && echo firewall=firewalld
-exit 0
+echo "docker_users=$(getent group docker | cut -d: -f4)"
 """
+SCRIPT: Final = f"set +eu{_FACTS}{_DOCKER_SOCKET}exit 0"
 """Changes nothing. Its arguments are the daemon's socket, and a manager's address or ""."""
 
 
@@ -59,6 +75,10 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     free_mb: int = 0
     has_apt: bool = False
     has_docker: bool = False
+    docker_socket: str = ""
+    """Whose the docker CLI's default socket is: `own`, `foreign` or `free`."""
+    docker_users: str = ""
+    """The members of the group docker, with commas between them."""
     has_systemd: bool = False
     has_socket: bool = False
     has_wireguard: bool = False

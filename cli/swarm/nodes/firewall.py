@@ -58,3 +58,18 @@ def _rich_rules(address: str, data_port: int) -> Iterator[str]:
     for port, protocol in ((_MANAGER_PORT, "tcp"), (_PEER_PORT, "tcp"), (data_port, "udp"), (_ENCRYPTED_PORT, "udp")):
         yield f'{source} port port="{port}" protocol="{protocol}" accept'
     yield f'{source} protocol value="esp" accept'
+
+
+def build_port_script(kind: str, port: int) -> str:
+    """Opens a TCP port for all addresses. Its argument is the host's own address."""
+    if kind == "ufw":
+        return f"ufw allow {port:d}/tcp comment shoal\n"
+    scopes = ("--permanent", "")
+    return _ZONE + "".join(f'firewall-cmd -q --zone="$zone" {scope} --add-port={port:d}/tcp\n' for scope in scopes)
+
+
+def format_port_command(kind: str, port: int) -> str:
+    """The same for a person to type."""
+    if kind == "ufw":
+        return f"sudo ufw allow {port:d}/tcp"
+    return f"sudo firewall-cmd --add-port={port:d}/tcp && sudo firewall-cmd --permanent --add-port={port:d}/tcp"

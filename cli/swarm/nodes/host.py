@@ -18,7 +18,7 @@ from api.client.client import Client
 from api.client.ssh import SshTransport
 from api.client.target import Target
 from api.errors import Forbidden, InvalidArgument, Unavailable, Upstream
-from api.wire.hosts import DEFAULT_HOST
+from base.hostsocket import DEFAULT_HOST
 
 SOCKET: Final = DEFAULT_HOST.removeprefix("unix://")
 SSH_FAILED: Final = 255

@@ -12,6 +12,7 @@ from api.errors import Conflict, Unavailable
 from api.types.labels import SSH
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
+from base.hostsocket import DOCKER
 from cli import output
 from cli.consent import confirm
 from cli.swarm.common.connection import connect
@@ -137,7 +138,9 @@ def _check_removable(state: State, node: NodeView, this_node: str, *, force: boo
     if node.id == this_node:
         others = [other for other in state.nodes if is_manager(other) and is_healthy(other) and other.id != node.id]
         if not others:
-            raise Conflict(f"{name} is the only working manager. To end the swarm, run docker swarm leave --force")
+            raise Conflict(
+                f"{name} is the only working manager. To end the swarm, run there: {DOCKER} swarm leave --force"
+            )
         address = labels_of(others[0]).get(SSH, name_of(others[0]))
         raise Conflict(f"this command uses {name}. Pass another manager: -H ssh://{address}{SOCKET}")
     if is_healthy(node):

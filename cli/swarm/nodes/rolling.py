@@ -18,7 +18,7 @@ from cli.consent import confirm
 from cli.rebootcheck import NEEDS_REBOOT
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import call_with_retries
-from cli.swarm.nodes import facts, packages, quorum, swarm
+from cli.swarm.nodes import dockercli, facts, packages, quorum, swarm
 from cli.swarm.nodes.buildcache import Manager, managers_among
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.releases import check_no_skip, check_plan
@@ -35,7 +35,7 @@ def upgrade(args: argparse.Namespace) -> str:
             check_plan(state.nodes, state.order_workers_first(args.nodes), planned)
         version = node.description.engine.engine_version
         package = packages.describe(args.package, name_of(node), node.description.platform.architecture)
-        return f"upgrade {name_of(node)} from {version} to {package}"
+        return f"upgrade {name_of(node)} from {version} to {package}, and let its SSH user run docker there"
 
     asked: set[Manager] = set()
     return _run_node_by_node(args, plan, lambda turn: turn.upgrade(asked), "upgraded")
@@ -115,13 +115,14 @@ class _Turn:
             raise Conflict(f"{host.name} is not this node. Correct its address: shoal node add USER@HOST")
 
     def upgrade(self, asked: set[Manager]) -> bool:
-        if not (installed := self._read_installed_package()):
+        if not (installed := self._read_facts().package):
             raise InvalidArgument(
                 "Shoal's package is not completely installed. Run dpkg --configure -a, or upgrade by hand"
             )
         offer = packages.Offer(self._host, self._args.package)
         version = offer.version
         if version == installed and not offer.has_changes and is_build_of(version, self._fetch_info().shoal_version):
+            self._complete_setup()
             output.print_line(f"{self._name}: already has {version}")
             return False
         if self._host.attempt_script('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
@@ -135,10 +136,17 @@ class _Turn:
             self._host.run("systemctl restart shoald.service", what="restart shoald")
         self._await_health()
         running = self._fetch_info().shoal_version
-        if self._read_installed_package() != version or not is_build_of(version, running):
+        if self._read_facts().package != version or not is_build_of(version, running):
             raise Conflict(f"it does not run {version} after the installation")
+        self._complete_setup()
         output.print_line(f"{self._name}: runs {running}")
         return True
+
+    def _complete_setup(self) -> None:
+        """Does what `shoal node add` does today, for a node that was added without it."""
+        for text, step in dockercli.list_steps(self._host, self._read_facts()):
+            output.note(f"{self._name}: {text}")
+            step()
 
     def _choose_builder(self, asked: set[Manager]) -> Manager | None:
         """Workers are upgraded first, but get the build of a manager that this command will upgrade too. Each manager
@@ -263,8 +271,8 @@ class _Turn:
     def _fetch_info(self) -> SystemInfo:
         return self._host.daemon.get("/info", SystemInfo)
 
-    def _read_installed_package(self) -> str:
-        return facts.parse(self._host.run(facts.SCRIPT, SOCKET, "", what="check the host")).package
+    def _read_facts(self) -> facts.Facts:
+        return facts.parse(self._host.run(facts.SCRIPT, SOCKET, "", what="check the host"))
 
 
 def is_build_of(package_version: str, release: str) -> bool:

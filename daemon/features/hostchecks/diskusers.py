@@ -14,7 +14,7 @@ from msgspec import UNSET
 from api.errors import ShoalError
 from api.types.usage import HostFinding
 from daemon.engine import Engine
-from daemon.features.hostchecks import shortages
+from daemon.features.hostchecks import fulldisk, shortages
 from daemon.features.hostchecks.meter import KILL_MEMORY_S
 
 LOOK_S: Final = 5.0
@@ -26,7 +26,7 @@ PAUSE_FACTOR: Final = 20
 class DiskUsers:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._users: shortages.Amounts = {}
+        self._uses: list[fulldisk.DiskUse] = []
 
     def findings(self) -> Iterator[HostFinding]:
         pressure = self._engine.disk_pressure
@@ -35,31 +35,37 @@ class DiskUsers:
             if time.monotonic() - layer.at < KILL_MEMORY_S:
                 user = shortages.user_of(layer.record)
                 cleared[user] = max(cleared.get(user, 0), layer.size)
-        return shortages.check_disk(self._users if pressure.tight else {}, cleared)
+        return fulldisk.check_disk(self._uses if pressure.tight else [], cleared)
 
     async def run(self) -> None:
         due = 0.0
         while True:
             await asyncio.sleep(LOOK_S)
             if not self._engine.disk_pressure.tight:
-                self._users = {}
+                self._uses = []
             elif (began := time.monotonic()) >= due:
                 with suppress(ShoalError, OSError):  # the problem is reported without its users
-                    self._users = await self._measure_disk_usage()
+                    self._uses = await self._measure_disk_usage()
                 due = time.monotonic() + max(PAUSE_S, PAUSE_FACTOR * (time.monotonic() - began))
 
-    async def _measure_disk_usage(self) -> shortages.Amounts:
+    async def _measure_disk_usage(self) -> list[fulldisk.DiskUse]:
+        used_bytes = self._engine.disk_pressure.used_bytes
         usage = await self._engine.usage.of(("container", "volume", "image", "build-cache"))
         layers = {summary.id: summary.size_rw or 0 for summary in usage.containers or ()}
         logs = self._engine.containers.log_files()
         log_sizes = await asyncio.to_thread(_log_sizes, [path for _, path in logs])
-        users = shortages.sum_by_user(
-            (record, layers.get(record.id, 0) + size) for (record, _), size in zip(logs, log_sizes, strict=True)
-        )
-        for volume in usage.volumes or ():
-            if volume.usage_data is not UNSET:
-                users[f"volume {volume.name}"] = volume.usage_data.size
-        return users | {"images": usage.layers_size, "the build cache": usage.builder_size}
+        uses = [
+            *(fulldisk.of_layer(record, layers.get(record.id, 0)) for record in self._engine.containers.records()),
+            *(fulldisk.of_log(record, size) for (record, _), size in zip(logs, log_sizes, strict=True)),
+            *(
+                fulldisk.of_volume(volume.name, volume.usage_data.size)
+                for volume in usage.volumes or ()
+                if volume.usage_data is not UNSET
+            ),
+            fulldisk.of_images(usage.layers_size),
+            fulldisk.of_build_cache(usage.builder_size),
+        ]
+        return [*uses, fulldisk.of_other_files(used_bytes, uses)]
 
 
 def _log_sizes(logs: Sequence[Path]) -> list[int]:

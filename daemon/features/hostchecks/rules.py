@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from api.types.system import StalledPath
 from api.types.usage import HostFinding, is_tight
+from base.hostsocket import DOCKER
 
 CONNECTIONS: Final = 0.9
 """Part of the capacity of connection tracking. Beyond this, packets are about to be dropped."""
@@ -17,7 +18,7 @@ FEW_INODES: Final = 50_000
 CLOCK_S, CLOCK_BAD_S = 5.0, 60.0
 RESTORED_S: Final = 3600.0
 """How long the repair of a kernel setting is reported."""
-PRUNE: Final = "check the usage with docker system df, and remove unused data with docker system prune -a"
+PRUNE: Final = f"check the usage with {DOCKER} system df -v, and remove unused images with {DOCKER} image prune -a"
 
 
 class Space(NamedTuple):
@@ -112,7 +113,7 @@ def slow_disk(waited_s: float) -> Iterator[HostFinding]:
         yield HostFinding(
             check="slow-disk",
             what=f"a write of the Raft log has waited {waited_s:.0f} s for the disk, so changes of the swarm are slow",
-            hint="docker stats shows which containers write much; otherwise ask the provider about this disk",
+            hint=f"{DOCKER} stats shows which containers write much; otherwise ask the provider about this disk",
         )
 
 

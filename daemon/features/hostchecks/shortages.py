@@ -1,4 +1,4 @@
-"""Judges the memory, CPUs, process IDs and disk of a host, and names those who use the most. Pure."""
+"""Judges the memory, CPUs and process IDs of a host, and names those who use the most. Pure."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from api.types.usage import HostFinding
+from base.hostsocket import DOCKER
 from base.text import human_size
 from worker.engine.containers.model import BUILD_LABEL, ContainerRecord
 from worker.engine.reserve.usage import Usage
@@ -70,11 +71,11 @@ def check_memory(full: Usage | None, users: Amounts, kills: Sequence[tuple[str, 
     first = next((user for user, _ in find_largest(peaks)), "")
     if first.startswith(PLAIN):  # its score is that of a database, so the kernel may well spare it
         name = first.removeprefix(PLAIN)
-        hint = f"docker stop {name}, or docker update --memory SIZE --memory-swap SIZE {name}; or add memory"
+        hint = f"{DOCKER} stop {name}, or {DOCKER} update --memory SIZE --memory-swap SIZE {name}; or add memory"
     yield HostFinding(
         check="memory",
         what=what,
-        why=_describe_largest_users(f"{user} ({human_size(amount)})" for user, amount in find_largest(peaks)),
+        why=describe_largest_users(f"{user} ({human_size(amount)})" for user, amount in find_largest(peaks)),
         hint=hint,
     )
 
@@ -90,27 +91,9 @@ def check_pids(full: Usage | None, users: Amounts, at_limit: Sequence[str]) -> I
     yield HostFinding(
         check="pids",
         what=what,
-        why=_describe_largest_users(f"{user} ({amount:.0f})" for user, amount in find_largest(users)),
+        why=describe_largest_users(f"{user} ({amount:.0f})" for user, amount in find_largest(users)),
         hint="look for a program that starts processes without end; --limit-pids sets a service's own limit",
     )
-
-
-def check_disk(users: Amounts, cleared: Amounts) -> Iterator[HostFinding]:
-    """`users`: empty unless the disk is nearly full. `cleared`: what ended tasks have recently given back.
-
-    While the disk is nearly full, the managers say so in their own words, and add only the reason from here."""
-    if users or cleared:
-        peaks = {user: max(users.get(user, 0), cleared.get(user, 0)) for user in {*users, *cleared}}
-        what = "the disk is nearly full"
-        if cleared:
-            names = ", ".join(user for user, _ in find_largest(cleared))
-            what = f"the disk ran full, and the files of ended tasks of {names} were removed"
-        yield HostFinding(
-            check="disk",
-            what=what,
-            why=_describe_largest_users(f"{user} ({human_size(amount)})" for user, amount in find_largest(peaks)),
-            hint="give what a service writes a volume or a limit, or enlarge the disk",
-        )
 
 
 def is_contended(runnable: int, cpus: int) -> bool:
@@ -137,10 +120,10 @@ def check_cpu(cpus: int, runnable: int, users: Amounts) -> Iterator[HostFinding]
     if (share := sum(users.values()) / cpus) < STARVED:
         what = f"containers wait for the CPUs, and get only {share:.0%} of them"
         hint = "top shows whether other programs of the host take the rest, or the provider does (st)"
-    why = _describe_largest_users(f"{user} ({amount / cpus:.0%})" for user, amount in find_largest(users))
+    why = describe_largest_users(f"{user} ({amount / cpus:.0%})" for user, amount in find_largest(users))
     yield HostFinding(check="cpu", what=what, why=why, hint=hint)
 
 
-def _describe_largest_users(texts: Iterable[str]) -> str:
+def describe_largest_users(texts: Iterable[str]) -> str:
     listed = ", ".join(texts)
     return f"the largest users are {listed}" if listed else ""

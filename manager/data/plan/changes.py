@@ -15,6 +15,7 @@ from api.types.dataplan import RefusalCode
 from api.types.datarecords import SLOT, DataRecord, Grant, RecordedMount
 from api.types.mountsharing import is_local_volume
 from api.types.volumesets import VolumeSet
+from base.hostsocket import DOCKER
 from manager.data import records
 from manager.data.mountindex import MountIndex
 from manager.data.places import describe_place, is_path, name_for_slot, replicas_of, slots_of
@@ -353,4 +354,4 @@ def _describe_missing_volume(plan: Plan, name: str) -> list[str]:
     if plan.survey.silent:
         silent = plan.node_names(plan.survey.silent)
         return [f"the external volume {name} may be on {silent}, which did not respond, and no other node has it"]
-    return [f"no node has the external volume {name}. Create it with docker volume create"]
+    return [f"no node has the external volume {name}. Create it with {DOCKER} volume create"]

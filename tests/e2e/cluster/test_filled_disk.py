@@ -8,6 +8,7 @@ from lab import swarm
 from lab.lab import running
 from lab.state import alive
 from tests.e2e.conftest import RUN
+from tests.support.laptop import SHOAL
 from tests.support.smallhosts import DATA_ROOT, Host, shrink_disk
 from tests.support.waiting import until
 
@@ -45,7 +46,7 @@ def test_a_task_that_takes_all_free_space_can_be_removed(host):
     host.create("fill", "while :; do cat /dev/zero >>/tmp/big; sleep 0.05; done 2>/dev/null")
     until(lambda: free_kb(host) == 0, what="a full disk")
     problem = host.wait_for_problem("disk", "is 100% full", why="the largest users are fill (")
-    assert "system prune" in problem["Cure"]
+    assert "run shoal restart fill" in problem["Cure"]
 
     node = host.docker.http("GET", "/nodes").value[0]["ID"]
     for number in range(400):
@@ -92,3 +93,14 @@ def test_a_manager_that_waits_for_its_disk_can_prune(host):
     host.docker.ok("network", "prune", "--force")
     host.docker.ok("system", "prune", "--force")
     until(lambda: host.docker.run("node", "ls").code == 0, what="the manager")
+
+
+def test_the_restart_in_the_hint_frees_the_disk_and_succeeds(host):
+    host.create("fill", "sleep 1d", "--mode=global", "--update-monitor=1s")
+    container = host.wait_for_task("fill", "running")["ContainerStatus"]["ContainerID"]
+    host.docker.run("exec", container, "sh", "-c", "cat /dev/zero >/tmp/big")
+    problem = host.wait_for_problem("disk", "is 100% full", why="the largest users are fill (")
+    assert "run shoal restart fill." in problem["Cure"]
+    done = host.lab.run("m1", SHOAL, "restart", "fill")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert free_kb(host) > 100_000

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from api.wire.hosts import DEFAULT_HOST
+from base.hostsocket import DEFAULT_HOST
 from cli.commands import COMMANDS
 from cli.main import INTERRUPTED_STATUS
 from lab import swarm

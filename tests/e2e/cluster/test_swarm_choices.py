@@ -102,7 +102,7 @@ def test_a_backup_of_a_swarm_with_autolock_stays_locked(single: Lab, alone: Mode
     single.stop("m1")
     assert "--unlock-key-file" in shoald("restore").stderr
     assert "does not open" in shoald("restore", "--unlock-key-file", "/var/lib/pass").stderr
-    assert "docker swarm unlock" in shoald("restore", "--unlock-key-file", "/var/lib/unlock").stdout
+    assert "shoal.sock swarm unlock" in shoald("restore", "--unlock-key-file", "/var/lib/unlock").stdout
     single.start("m1")
     assert alone.ok("info", "-f", "{{.Swarm.LocalNodeState}}") == "locked"
     assert alone.run("swarm", "unlock", stdin=key).code == 0

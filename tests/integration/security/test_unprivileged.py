@@ -24,7 +24,7 @@ from tests.integration.shoald import Api, running
 from tests.support.deploy import docker_with_compose
 from tests.support.metrics import metrics
 from tests.support.waiting import DEADLINE_S
-from tests.support.web_ui import VISIT, key_link
+from tests.support.web_ui import CHANGE_STACK, VISIT, key_link
 
 pytestmark = pytest.mark.root
 PAGE, METRICS = 9400, 9323
@@ -113,31 +113,25 @@ def test_the_web_ui_runs_unprivileged(api: Api) -> None:
     without_rights(waited(lambda: holders(api, socket), other=server))
 
 
-DEPLOY = """
-import json, sys, urllib.error, urllib.request as u
-address, _, key = sys.argv[1].partition("#key=")
-opener = u.build_opener(u.ProxyHandler({}), u.HTTPCookieProcessor())
-def ask(path, value):
-    head = {"X-Shoal-Page": "1", "Content-Type": "application/json"}
-    try:
-        return opener.open(u.Request(address + path, json.dumps(value).encode(), head), timeout=60).read().decode()
-    except urllib.error.HTTPError as error:
-        return error.read().decode()
-ask("session", {"Key": key})
-body = {"File": sys.argv[3]}
-if sys.argv[2] == "rollback":
-    body = {"Confirmed": json.loads(ask("stacks/shop/rollback", {}))["Digest"]}
-print(ask(f"stacks/shop/{sys.argv[2]}", body))
-"""
-
-
 def test_a_compose_file_of_the_web_ui_reads_no_files_of_roots(api: Api, tmp_path: Path) -> None:
     api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
 
     def fetch_output(verb: str, file: Path) -> str:
         services = "services: {web: {image: busybox, configs: [note]}}"
         text = f"version: '3.8'\nconfigs: {{note: {{file: {file}}}}}\n{services}"
-        enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", DEPLOY, key_link(api), verb, text]
+        enter = [
+            "nsenter",
+            "-t",
+            str(api.pid),
+            "-n",
+            sys.executable,
+            "-I",
+            "-c",
+            CHANGE_STACK,
+            key_link(api),
+            verb,
+            text,
+        ]
         return subprocess.run(enter, capture_output=True, text=True, check=True).stdout
 
     marker = tmp_path / "marker"
@@ -157,7 +151,19 @@ def test_with_compose_the_web_ui_runs_shoal_deploy_without_privileges(monkeypatc
         text = (
             f"services: {{web: {{image: busybox, init: true, deploy: {{replicas: 0}}, {keys}}}}}\nvolumes: {{data: }}"
         )
-        enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", DEPLOY, key_link(api), verb, text]
+        enter = [
+            "nsenter",
+            "-t",
+            str(api.pid),
+            "-n",
+            sys.executable,
+            "-I",
+            "-c",
+            CHANGE_STACK,
+            key_link(api),
+            verb,
+            text,
+        ]
         return subprocess.run(enter, capture_output=True, text=True, check=True).stdout
 
     with docker_with_compose() as programs:

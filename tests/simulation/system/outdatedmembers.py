@@ -196,7 +196,7 @@ async def a_stopped_member_whose_volume_was_removed_returns_last(user):
     await world.sleep(20)
     refusal = await shoal(world, "volume", "adopt", NAME, hosts[1].name, "--slot=3", status=1)
     assert "pass --slot 2" in refusal, refusal
-    assert "docker volume rm" not in refusal
+    assert "volume rm" not in refusal
     await restart_without_volume(world, "shop_data", hosts[1:], 3)
     assert read_rows(world) == {1: "", 2: "", 3: ""}
 

@@ -31,7 +31,7 @@ def test_each_reason_of_the_scheduler_has_a_hint() -> None:
         ("scheduling constraints not satisfied on 2 nodes", "docker node update --label-add zone=a NODE"),
         ("scheduling constraints not satisfied on 2 nodes", "--constraint-rm 'node.role==worker' web"),
         ("insufficient resources on 1 node", "reserves 3 CPUs and 2 GiB"),
-        ("missing plugin on 1 node", "docker plugin install nfs"),
+        ("missing plugin on 1 node", "shoal.sock plugin install nfs"),
         ("No such image: busybox:latest (no route to host)", "build or load busybox on a manager"),
         ("task: non-zero exit (3)", "shoal logs web"),
         ("task: non-zero exit (137): out of memory", "--limit-memory"),

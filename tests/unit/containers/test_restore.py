@@ -195,7 +195,7 @@ async def test_a_container_without_its_files_is_kept_but_not_restarted(bench: Be
         state = (await after.inspect("web")).state
         assert (state.status, state.pid) == ("exited", 0)
         assert str(files) in state.error
-        assert "docker rm web" in state.error
+        assert "shoal.sock rm web" in state.error
         assert len(bench.runtime.started) == 1
         after = await bench.again()
 

@@ -10,7 +10,7 @@ from api.rules.descriptions import hide_quotation, problem_reason
 from api.types.container import HostConfig
 from api.types.swarm import ContainerSpec, Mount, ResourceRequirements, Resources, TaskSpec
 from api.types.victims import BUILD_STEP, HOST_OUT_OF_MEMORY, oom_score_of
-from daemon.features.hostchecks import shortages
+from daemon.features.hostchecks import fulldisk, shortages
 from worker.engine.containers.model import BUILD_LABEL
 
 
@@ -47,7 +47,7 @@ def test_a_killed_service_is_listed_with_its_peak():
 
 def test_the_hint_for_a_plain_container_has_a_command_for_it():
     (finding,) = shortages.check_memory(None, {"db": 250e6, "container leak": 600e6}, [("db", 250_000_000)])
-    assert "docker update --memory SIZE --memory-swap SIZE leak" in finding.hint
+    assert "shoal.sock update --memory SIZE --memory-swap SIZE leak" in finding.hint
 
 
 def score(*mounts, reserved=0, explicit=0, has_route=False):
@@ -71,7 +71,7 @@ def test_alerts_and_readers_get_the_culprit_and_the_kind_of_shortage():
     for finding in (
         *shortages.check_pids(None, users, ["bomb"]),
         *shortages.check_cpu(1, 30, users),
-        *shortages.check_disk(users, {}),
+        *fulldisk.check_disk([fulldisk.DiskUse("bomb", 600, "")], {}),
         *shortages.check_memory(None, users, [("bomb", 1)]),
     ):
         assert problem_reason(f"{finding.check}/node", finding.why).startswith("the largest users are bomb")

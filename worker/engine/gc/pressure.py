@@ -45,6 +45,7 @@ class DiskPressure:
         self._clock = clock
         self._small: set[str] = set()
         """The containers whose layers were measured, and stay."""
+        self.used_bytes = 0
         self.tight = False
         self.full = False
         """A new task would fail here."""
@@ -64,6 +65,7 @@ class DiskPressure:
 
     async def _measure_free_space(self) -> None:
         disk = await self._disk.run(shutil.disk_usage, self._data_root)
+        self.used_bytes = disk.used
         self.tight = is_tight(disk.used, disk.used + disk.free)
         self.full = is_full(disk.free, disk.used + disk.free, was_full=self.full)
 

@@ -86,7 +86,8 @@ def test_a_hint_fits_the_cause(error, check_output, said, unsaid):
 
 
 def test_only_commands_for_the_swarm_get_the_users_context(monkeypatch):
-    monkeypatch.setattr(output, "target_flag", ["--context", "my prod"])
+    for flag in ("target_flag", "docker_flag"):
+        monkeypatch.setattr(output, flag, ["--context", "my prod"])
     text = "run shoald rollback shop, or docker node ls. On w1: docker volume rm a, shoal doctor\n  | shoal deploy"
     assert output.with_target(text) == (
         "run shoal --context 'my prod' rollback shop, or docker --context 'my prod' node ls. "
@@ -113,7 +114,8 @@ def test_one_service_builds_an_image_that_several_share():
 
 
 def test_a_plan_and_a_result_get_the_users_context_but_a_commits_subject_does_not(monkeypatch, capsys):
-    monkeypatch.setattr(output, "target_flag", ["--context", "staging"])
+    for flag in ("target_flag", "docker_flag"):
+        monkeypatch.setattr(output, flag, ["--context", "staging"])
     consent.confirm(["shoal env export DIRECTORY saves them"], Namespace(dry_run=True))
     consent.conclude("shoal rm shop --volumes removes them", "")
     print_heading("staging", "shop", [("commit", "4f2a Run shoal deploy in CI")])

@@ -77,7 +77,7 @@ def followed(sentence, refusal, site, file, deployed):
         for command in sentence.partition(": ")[2].split(" && "):
             run(command, site)
         return file
-    if "Create it with docker volume create" in sentence:
+    if "shoal.sock volume create" in sentence:
         site.create_external_volumes(file)
         return file
     raise AssertionError(f"unknown advice: {sentence}")

@@ -257,5 +257,5 @@ def test_with_autolock_the_hints_for_absent_managers_name_the_unlocking(autolock
     manager = make.node("n2", state=NodeState.DOWN, role="manager", manager_status=ManagerStatus(raft_id=2, addr="a"))
     store = view(N1, cluster, manager, make.node("n3", state=NodeState.DOWN))
     problems = find_problems(store, [], Observations(leader), NOW)
-    advised = {problem.key for problem in problems if "docker swarm unlock" in problem.hint}
+    advised = {problem.key for problem in problems if "shoal.sock swarm unlock" in problem.hint}
     assert advised == ({"node-down/n2"} | (set() if leader else {"no-leader"}) if autolock else set())

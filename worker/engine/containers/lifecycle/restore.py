@@ -17,6 +17,7 @@ from pathlib import Path
 
 from api.errors import NotFound, ShoalError
 from api.rules.taskerrors import LOST
+from base.hostsocket import DOCKER
 from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.lifecycle.attachments import Attachments
 from worker.engine.containers.lifecycle.execs import Execs
@@ -149,7 +150,7 @@ class Restorer:
             lost = {"exit_code": LOST_EXIT_CODE, "finished_ns": deps.clock.now_ns()} if container.running else {}
             error = (
                 f"the container's files are missing: {path}. Restore them and start the container, or remove it with "
-                f"docker rm {container.record.name}"
+                f"{DOCKER} rm {container.record.name}"
             )
             await deps.store.save(container, status=Status.EXITED, pid=0, error=error, **lost)
         return set(missing)

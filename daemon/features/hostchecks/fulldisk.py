@@ -1,0 +1,87 @@
+"""Names what has the space of a full disk, and the command that frees it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from api.types.usage import HostFinding
+from base.hostsocket import DOCKER
+from base.text import human_size
+from daemon.features.hostchecks.shortages import BUILDS, Amounts, describe_largest_users, find_largest, user_of
+from worker.engine.containers.model import ContainerRecord
+
+_PREVENTION: Final = "give what a service writes a volume or a limit, or enlarge the disk"
+
+
+class DiskUse(NamedTuple):
+    user: str
+    """Uses with the same name count together."""
+    size: int
+    remedy: str
+
+
+def of_layer(record: ContainerRecord, size: int) -> DiskUse:
+    user = user_of(record)
+    if user == BUILDS:
+        return DiskUse(user, size, "cancel the running build, or enlarge the disk")
+    if not record.is_task:
+        remedy = (
+            f"to delete it with the files that it has outside volumes, run on the node: {DOCKER} rm -f {record.name}"
+        )
+        return DiskUse(user, size, remedy)
+    # With start-first, the old task keeps its files until the new one runs, which needs another node.
+    remedy = (
+        f"to delete the files that it has written outside volumes, run shoal restart {user}. If that cannot replace "
+        f"the task, run on the node: {DOCKER} stop {record.name}"
+    )
+    return DiskUse(user, size, remedy)
+
+
+def of_log(record: ContainerRecord, size: int) -> DiskUse:
+    remedy = "limit its log with the logging options max-size and max-file, or enlarge the disk"
+    return DiskUse(f"the log of {user_of(record)}", size, remedy)
+
+
+def of_volume(name: str, size: int) -> DiskUse:
+    remedy = "delete files in that volume, enlarge the disk, or take its service to another node with shoal volume move"
+    return DiskUse(f"volume {name}", size, remedy)
+
+
+def of_images(size: int) -> DiskUse:
+    remedy = f"enlarge the disk, or remove unused images on the node: {DOCKER} image prune -a"
+    return DiskUse("images", size, remedy)
+
+
+def of_build_cache(size: int) -> DiskUse:
+    return DiskUse("the build cache", size, f"to remove the build cache, run on the node: {DOCKER} builder prune -a")
+
+
+def of_other_files(used_bytes: int, known: Iterable[DiskUse]) -> DiskUse:
+    remedy = "to find the largest directories, run on the node: sudo du -xh -d 3 / | sort -h | tail"
+    return DiskUse("other files of the host", used_bytes - sum(use.size for use in known), remedy)
+
+
+def check_disk(uses: Sequence[DiskUse], cleared: Amounts) -> Iterator[HostFinding]:
+    """`uses`: empty unless the disk is nearly full. `cleared`: what ended tasks have recently given back.
+
+    While the disk is nearly full, the managers say so in their own words, with the reason and the hint from here."""
+    if not uses and not cleared:
+        return
+    sizes: dict[str, float] = {}
+    for use in uses:
+        sizes[use.user] = sizes.get(use.user, 0) + use.size
+    peaks = {user: max(sizes.get(user, 0), cleared.get(user, 0)) for user in {*sizes, *cleared}}
+    what = "the disk is nearly full"
+    if cleared:
+        names = ", ".join(user for user, _ in find_largest(cleared))
+        what = f"the disk ran full, and the files of ended tasks of {names} were removed"
+    largest = find_largest(peaks)
+    # The hint is about the user that the reason names first.
+    candidates = [use for use in uses if largest and use.user == largest[0][0]]
+    yield HostFinding(
+        check="disk",
+        what=what,
+        why=describe_largest_users(f"{user} ({human_size(amount)})" for user, amount in largest),
+        hint=max(candidates, key=lambda use: use.size).remedy if candidates else _PREVENTION,
+    )
