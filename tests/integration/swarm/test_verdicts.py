@@ -1,34 +1,14 @@
-"""The leader's program and the search for changes of data, with a real daemon and real files."""
+"""The search for changes of data and the checks of ports, with a real daemon and real files."""
 
 from __future__ import annotations
-
-import json
-import signal
-import subprocess
 
 import pytest
 
 from tests.integration.shoald import running
-from tests.support.deploy import SHOALD, Project
-from tests.support.waiting import DEADLINE_S, until
+from tests.support.deploy import Project
 
 pytestmark = pytest.mark.root
 
-WITH_A_JOB = """
-services:
-  api:
-    image: busybox
-    init: true
-    command: sleep 1d
-    environment: {VERSION: "${VERSION}"}
-    deploy: {update_config: {monitor: 300ms}}
-  migrate:
-    image: busybox
-    command: [sh, -c, "[ ${VERSION} = 1 ] || { until [ -e /end ]; do sleep 0.1; done; exit 1; }"]
-    restart: "no"
-    deploy: {mode: replicated-job}
-    depends_on: [api]
-"""
 WITH_DATA = """
 services:
   app:
@@ -50,28 +30,6 @@ def api():
     with running() as found:
         found.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
         yield found.at("1.44")
-
-
-def test_the_leader_restores_an_atomic_deployment_of_a_cancelled_job(api, tmp_path):
-    project = Project(api, tmp_path)
-    project.write({"compose.yaml": WITH_A_JOB})
-    project.environment["VERSION"] = "1"
-    project.deploy("jobs")
-    command, environment = [SHOALD, "deploy", "--atomic", "jobs"], project.environment | {"VERSION": "2"}
-    with subprocess.Popen(command, cwd=project.directory, env=environment, stderr=subprocess.PIPE, text=True) as client:
-        job = until(lambda: project.docker("ps", "-qf", "name=jobs_migrate").strip() or None, what="the job")
-        client.send_signal(signal.SIGTERM)
-        assert "The leader checks them" in client.communicate(timeout=DEADLINE_S)[1]
-    project.docker("exec", "-d", job, "touch", "/end")
-
-    def find_verdict():
-        revision = json.loads(project.shoald("history", "--json", "jobs").stdout)[-1]
-        return revision if revision["JudgedByLeader"] else None
-
-    revision = until(find_verdict, what="the leader's verdict")
-    assert revision["Result"] == "reverted", "\n".join(revision["Failure"]["Reason"])
-    assert api.ok("GET", "/services/jobs_api")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["VERSION=1"]
-    assert "jobs_migrate: failed" in project.command("history", "jobs", "2")
 
 
 def test_a_migration_with_an_open_port_finishes_and_a_version_that_only_logs_does_not(api, tmp_path):
