@@ -65,7 +65,7 @@ def describe(error: BaseException) -> str:
         left = f"{round(free / unit, 1):g} of {round(size / unit, 1):g} {name} free"
         needed = getattr(error, "needed", 0)
         more = f", {round(needed / unit, 1):g} {name} needed" if needed else ""
-        return f"{NO_SPACE} {path} ({left}{more}, see docker system df)"
+        return f"{NO_SPACE} {path} ({left}{more})"
     return f"disk error on {path}: {getattr(error, 'strerror', None) or error}"
 
 

@@ -29,7 +29,7 @@ has_named_target = False
 _SWARM_COMMAND: Final = re.compile(
     r"(?<![\w./-])(?:shoald?(?= (?:access|alerts|audit|ca|deploy|env|exec|forward|history|http|logs|ls|node|open|plan|"
     r"promote|ps|restart|rm|rollback|run|scale|site|status|timeline|volume|wireguard)\b)"
-    r"|docker(?= (?:config|network (?:create|rm)|node|secret|service|stack|swarm update) ))"
+    r"|docker(?= (?:(?:config|network (?:create|rm)|node|secret|service|stack|swarm update) |swarm init,)))"
 )
 """Other commands, such as `shoal doctor` and `docker volume rm`, are meant for a certain host."""
 

@@ -30,7 +30,8 @@ def open_on_managers(client: Client) -> Iterator[str]:
         if client.target.url.scheme == "ssh" and _open_port(node, kind):
             yield f"port {ACCESS_PORT}/tcp is open in {kind} on {name_of(node)}"
         else:
-            yield f"to open that port, run on {name_of(node)}: {firewall.format_port_command(kind, ACCESS_PORT)}"
+            command = firewall.format_port_command(kind, ACCESS_PORT, address_of(node))
+            yield f"to open that port, run on {name_of(node)}: {command}"
 
 
 def _open_port(node: NodeView, kind: str) -> bool:

@@ -16,6 +16,7 @@ from api.client.target import resolve
 from api.errors import Conflict, InvalidArgument, NotFound, NotInSwarm, NotSupported, ShoalError, Unavailable
 from api.rules import pools
 from api.rules.iptables import WEB_PORTS, accept_command
+from api.types.access import ACCESS_PORT, ClientView
 from api.types.labels import SSH
 from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
 from api.types.system import SwarmInfo, SystemInfo
@@ -25,6 +26,7 @@ from cli import output
 from cli.consent import confirm
 from cli.swarm import wireguard
 from cli.swarm.common.connection import connect
+from cli.swarm.common.polling import Poll
 from cli.swarm.nodes import contexts, dockercli, facts, firewall, packages, promotion, swarm, tunnel, vxlan
 from cli.swarm.nodes.buildcache import Manager, managers_among
 from cli.swarm.nodes.dockercli import Step
@@ -34,6 +36,7 @@ from cli.swarm.nodes.state import FIREWALL, RESTORE, address_of, is_healthy, is_
 
 CLOCK_S: Final = 30
 CONNECT_S: Final = 3.0
+JOINING_S: Final = 90
 _DOCTOR: Final = "if command -v shoal >/dev/null; then exec shoal doctor; else exec shoald doctor; fi"
 
 
@@ -253,6 +256,11 @@ class _Addition:
         if host_facts.firewall:
             public = f"80, 443 and {self._tunnel_port}/udp"
             yield f"open ports {public} in {host_facts.firewall}, and the swarm's ports for the other nodes", self._open
+        if host_facts.firewall and self.role == "manager" and self._has_certificates():
+            yield (
+                f"open port {ACCESS_PORT} in {host_facts.firewall}, for the clients of shoal access",
+                self._open_access,
+            )
         if guarded := swarm.with_firewalls(self._others):
             text = f"open the swarm's ports for {self._address} on {', '.join(map(name_of, guarded))}"
             yield text, lambda: swarm.change_firewalls(guarded, self._address, swarm.data_port(self._client))
@@ -310,6 +318,13 @@ class _Addition:
     def _open(self) -> None:
         peers, port = map(address_of, self._others), swarm.data_port(self._client)
         script = firewall.build_script(self.facts.firewall, peers, port, wireguard_port=self._tunnel_port)
+        self._host.run(script, self._address, what="change the firewall")
+
+    def _has_certificates(self) -> bool:
+        return self._client is not None and bool(self._client.get("/swarm/access", list[ClientView]))
+
+    def _open_access(self) -> None:
+        script = firewall.build_port_script(self.facts.firewall, ACCESS_PORT)
         self._host.run(script, self._address, what="change the firewall")
 
     def _enter_swarm(self) -> None:
@@ -411,8 +426,16 @@ class _Addition:
         for port in firewall.WEB_PORTS:
             output.print_line(f"  port {port} of {self._host.hostname}: {_port_state(self._host.hostname, port)}")
 
+    def _has_other_joined(self) -> bool:
+        planned = {self._node_id, *(member.id for member in self._nodes)}
+        return any(member.id not in planned for member in self._manager.get("/nodes", list[NodeView]))
+
     def _run_doctor(self) -> None:
-        done = self._host.attempt_script(_DOCTOR)
+        done, poll = self._host.attempt_script(_DOCTOR), Poll(JOINING_S, CONNECT_S)
+        # A host that another command is adding looks like a fault until that command has connected it.
+        while done.returncode and not poll.expired and self._has_other_joined():
+            poll.pause()
+            done = self._host.attempt_script(_DOCTOR)
         for line in summarize_doctor((done.stdout or done.stderr).decode(errors="replace")):
             output.print_line(f"  {output.with_target(line)}")
         if done.returncode:

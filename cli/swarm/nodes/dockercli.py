@@ -23,7 +23,7 @@ ln -sfn {SOCKET} {DOCKER_SOCKET}
 def list_steps(host: Host, facts: Facts) -> Iterator[Step]:
     """Those that the host still needs. None of them stops the daemon."""
     if not facts.has_docker and facts.has_apt:
-        yield "install the docker CLI", lambda: packages.install_docker_cli(host, facts.docker_socket)
+        yield "install the docker CLI", lambda: packages.install_docker_cli(host)
     if facts.docker_socket == "free" and facts.has_systemd:
         yield f"link {DOCKER_SOCKET} to Shoal's socket", lambda: host.run(_LINK, what=f"link {DOCKER_SOCKET}")
     if host.user not in ("root", *facts.docker_users.split(",")):

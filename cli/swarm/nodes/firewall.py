@@ -68,8 +68,10 @@ def build_port_script(kind: str, port: int) -> str:
     return _ZONE + "".join(f'firewall-cmd -q --zone="$zone" {scope} --add-port={port:d}/tcp\n' for scope in scopes)
 
 
-def format_port_command(kind: str, port: int) -> str:
-    """The same for a person to type."""
+def format_port_command(kind: str, port: int, address: str) -> str:
+    """The same for a person to type on the host with that address."""
     if kind == "ufw":
         return f"sudo ufw allow {port:d}/tcp"
-    return f"sudo firewall-cmd --add-port={port:d}/tcp && sudo firewall-cmd --permanent --add-port={port:d}/tcp"
+    # The link with the node's address need not be in the default zone.
+    script = "; ".join(build_port_script(kind, port).splitlines())
+    return shlex.join(["sudo", "sh", "-c", script, "-", address])

@@ -114,7 +114,7 @@ _DOCKER_CLI: Final = f"""{_APT}
 dpkg --configure -a || true
 update || true
 if [ -n "$(candidate docker-cli)" ]; then add docker-cli; else
-    [ "$1" = foreign ] || systemctl mask docker.service docker.socket
+    systemctl cat docker.service || systemctl mask docker.service docker.socket
     add docker.io
 fi
 """
@@ -261,6 +261,6 @@ def _download_package(host: Host) -> bytes | None:
     return done.stdout if done.returncode == 0 else None
 
 
-def install_docker_cli(host: Host, docker_socket: str) -> None:
+def install_docker_cli(host: Host) -> None:
     """Where only docker.io has the CLI, its daemon is masked first, unless the host has a docker unit already."""
-    host.run(_DOCKER_CLI, docker_socket, what=f"install the docker CLI (see {LOG})")
+    host.run(_DOCKER_CLI, what=f"install the docker CLI (see {LOG})")

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from api.client.client import Client
-from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable
+from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable, Upstream
 from api.types.container import TASK_ID_LABEL
 from api.types.nodelabels import STOPPING_MEMBERS_LABEL
 from api.types.swarm_views import NodeView
@@ -26,6 +26,7 @@ from cli.swarm.nodes.state import RESTORE, State, is_healthy, is_manager, labels
 
 _MARKER: Final = "/run/shoal-reboot"
 """The reboot removes it."""
+_SETUP: Final = "If necessary, install the docker CLI, link its socket, and add the SSH user to the group docker"
 
 
 def upgrade(args: argparse.Namespace) -> str:
@@ -35,7 +36,7 @@ def upgrade(args: argparse.Namespace) -> str:
             check_plan(state.nodes, state.order_workers_first(args.nodes), planned)
         version = node.description.engine.engine_version
         package = packages.describe(args.package, name_of(node), node.description.platform.architecture)
-        return f"upgrade {name_of(node)} from {version} to {package}, and let its SSH user run docker there"
+        return f"upgrade {name_of(node)} from {version} to {package}. {_SETUP}"
 
     asked: set[Manager] = set()
     return _run_node_by_node(args, plan, lambda turn: turn.upgrade(asked), "upgraded")
@@ -143,10 +144,15 @@ class _Turn:
         return True
 
     def _complete_setup(self) -> None:
-        """Does what `shoal node add` does today, for a node that was added without it."""
-        for text, step in dockercli.list_steps(self._host, self._read_facts()):
+        """Does what `shoal node add` does today. A failure must not keep the other nodes on the old release."""
+        host_facts = self._read_facts()
+        output.warn(dockercli.describe_other_engine(self._host, host_facts))
+        for text, step in dockercli.list_steps(self._host, host_facts):
             output.note(f"{self._name}: {text}")
-            step()
+            try:
+                step()
+            except Upstream as error:
+                output.warn(f"{error.message}. To try again, run shoal node add {self._host.name}")
 
     def _choose_builder(self, asked: set[Manager]) -> Manager | None:
         """Workers are upgraded first, but get the build of a manager that this command will upgrade too. Each manager

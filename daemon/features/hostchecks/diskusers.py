@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import UNSET
 
 from api.errors import ShoalError
+from api.types.image import ImageSummary
 from api.types.usage import HostFinding
 from daemon.engine import Engine
 from daemon.features.hostchecks import fulldisk, shortages
@@ -24,7 +25,8 @@ PAUSE_FACTOR: Final = 20
 
 
 class DiskUsers:
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, data_root: Path) -> None:
+        self._data_root = data_root
         self._engine = engine
         self._uses: list[fulldisk.DiskUse] = []
 
@@ -56,18 +58,30 @@ class DiskUsers:
         log_sizes = await asyncio.to_thread(_log_sizes, [path for _, path in logs])
         uses = [
             *(fulldisk.of_layer(record, layers.get(record.id, 0)) for record in self._engine.containers.records()),
-            *(fulldisk.of_log(record, size) for (record, _), size in zip(logs, log_sizes, strict=True)),
+            *(fulldisk.of_log(record, path, size) for (record, path), size in zip(logs, log_sizes, strict=True)),
             *(
                 fulldisk.of_volume(volume.name, volume.usage_data.size)
                 for volume in usage.volumes or ()
                 if volume.usage_data is not UNSET
             ),
-            fulldisk.of_images(usage.layers_size),
+            *fulldisk.of_images(usage.layers_size, sum(map(_own_bytes_if_unused, usage.images or ()))),
             fulldisk.of_build_cache(usage.builder_size),
         ]
-        return [*uses, fulldisk.of_other_files(used_bytes, uses)]
+        return [
+            *uses,
+            fulldisk.of_other_files(used_bytes, uses, await asyncio.to_thread(_find_mount_point, self._data_root)),
+        ]
 
 
 def _log_sizes(logs: Sequence[Path]) -> list[int]:
     """Each with its rotated parts."""
     return [sum(part.stat().st_size for part in log.parent.glob(f"{log.name}*")) for log in logs]
+
+
+def _own_bytes_if_unused(image: ImageSummary) -> int:
+    return 0 if image.containers else image.size - max(image.shared_size, 0)
+
+
+def _find_mount_point(directory: Path) -> Path:
+    real = directory.resolve()
+    return next(path for path in (real, *real.parents) if path.is_mount())

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from api.types.usage import HostFinding
@@ -38,8 +40,11 @@ def of_layer(record: ContainerRecord, size: int) -> DiskUse:
     return DiskUse(user, size, remedy)
 
 
-def of_log(record: ContainerRecord, size: int) -> DiskUse:
-    remedy = "limit its log with the logging options max-size and max-file, or enlarge the disk"
+def of_log(record: ContainerRecord, path: Path, size: int) -> DiskUse:
+    remedy = (
+        f"to empty that log, run on the node: sudo truncate -s 0 {shlex.quote(str(path))}*. Then limit it with the "
+        "logging option max-size"
+    )
     return DiskUse(f"the log of {user_of(record)}", size, remedy)
 
 
@@ -48,17 +53,19 @@ def of_volume(name: str, size: int) -> DiskUse:
     return DiskUse(f"volume {name}", size, remedy)
 
 
-def of_images(size: int) -> DiskUse:
-    remedy = f"enlarge the disk, or remove unused images on the node: {DOCKER} image prune -a"
-    return DiskUse("images", size, remedy)
+def of_images(size: int, unused_bytes: int) -> list[DiskUse]:
+    """A prune frees nothing of the images in use, so they count apart."""
+    remedy = f"to remove those that no service needs, run on the node: {DOCKER} image prune -a; or enlarge the disk"
+    return [DiskUse("unused images", unused_bytes, remedy), DiskUse("images in use", size - unused_bytes, "")]
 
 
 def of_build_cache(size: int) -> DiskUse:
     return DiskUse("the build cache", size, f"to remove the build cache, run on the node: {DOCKER} builder prune -a")
 
 
-def of_other_files(used_bytes: int, known: Iterable[DiskUse]) -> DiskUse:
-    remedy = "to find the largest directories, run on the node: sudo du -xh -d 3 / | sort -h | tail"
+def of_other_files(used_bytes: int, known: Iterable[DiskUse], mount_point: Path) -> DiskUse:
+    command = f"sudo du -xh -d 3 {shlex.quote(str(mount_point))} | sort -h | tail"
+    remedy = f"to find the largest directories, run on the node: {command}"
     return DiskUse("other files of the host", used_bytes - sum(use.size for use in known), remedy)
 
 
@@ -77,11 +84,12 @@ def check_disk(uses: Sequence[DiskUse], cleared: Amounts) -> Iterator[HostFindin
         names = ", ".join(user for user, _ in find_largest(cleared))
         what = f"the disk ran full, and the files of ended tasks of {names} were removed"
     largest = find_largest(peaks)
-    # The hint is about the user that the reason names first.
-    candidates = [use for use in uses if largest and use.user == largest[0][0]]
+    # The hint is about the first user in the reason that has a remedy.
+    remedies = {use.user: use.remedy for use in sorted(uses, key=lambda use: use.size) if use.remedy}
+    hint = next((remedies[user] for user, _ in largest if user in remedies), _PREVENTION)
     yield HostFinding(
         check="disk",
         what=what,
         why=describe_largest_users(f"{user} ({human_size(amount)})" for user, amount in largest),
-        hint=max(candidates, key=lambda use: use.size).remedy if candidates else _PREVENTION,
+        hint=hint,
     )

@@ -44,7 +44,7 @@ class HostChecks:
         self._engine = engine
         self._refused_logins = refused_logins
         self._meter = Meter(engine.reserve, engine.runtime.cgroup)
-        self._disk_users = DiskUsers(engine)
+        self._disk_users = DiskUsers(engine, data_root)
         self.findings: list[HostFinding] = []
         """Empty outside a swarm."""
 

@@ -547,7 +547,7 @@ def test_a_failover_names_the_unused_volume_that_is_in_its_way(swarm):
     scale_onto_the_standby_node(swarm)
     swarm.lose_node("n1", power=True)
     swarm.wait(60)
-    with pytest.raises(Conflict, match="shoal.sock volume rm data on host-n2, and try again") as refused:
+    with pytest.raises(Conflict, match="sock volume rm data on host-n2, and try again") as refused:
         swarm.request("failover")
     assert "another node" not in refused.value.message
     swarm.disks["n2"].remove("data")

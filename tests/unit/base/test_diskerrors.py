@@ -25,7 +25,7 @@ def full(path: str | None = None) -> OSError:
 def test_a_full_disk_error_names_the_free_space(home: Path) -> None:
     for error in (full(), full(str(home / "layers/x")), full("relative")):
         assert diskerrors.describe(error).startswith(f"no space left on {home} (")
-        assert diskerrors.describe(error).endswith("B free, see docker system df)")
+        assert diskerrors.describe(error).endswith("B free)")
     assert diskerrors.describe(full("/proc/gone/x")).startswith("disk error on /proc/gone/x")
 
 

@@ -50,3 +50,15 @@ async def test_dockerds_directories_map_to_shoals(tmp_path: Path, monkeypatch: p
     (tmp_path / "docker/image").mkdir(parents=True)
     assert await engine.of(f"{tmp_path}/docker") is None, "a dockerd has its data there"
     assert await engine.of(f"{tmp_path}/docker/containers") is None
+
+
+async def test_a_link_to_the_own_socket_is_no_other_engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise its containers would keep a dead socket after that was created again."""
+    ours, link = tmp_path / "shoal.sock", tmp_path / "docker.sock"
+    link.symlink_to(ours)
+    monkeypatch.setattr(dockerpaths, "SOCKETS", (str(link),))
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(ours))
+        listener.listen()
+        assert await DockerPaths(ours, tmp_path).of(str(link)) == ours
+        assert await DockerPaths(tmp_path / "other.sock", tmp_path).of(str(link)) is None

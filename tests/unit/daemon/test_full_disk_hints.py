@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -26,15 +27,20 @@ def record(name, service=""):
             f"{DOCKER} stop web.80.a",
         ),
         ([fulldisk.of_layer(record("tool"), 900)], "container tool", f"{DOCKER} rm -f tool"),
-        ([fulldisk.of_log(record("web.1.a", "web"), 900)], "the log of web", "max-size"),
+        (
+            [fulldisk.of_log(record("web.1.a", "web"), Path("/c/a-json.log"), 900)],
+            "the log of web",
+            "-s 0 /c/a-json.log*",
+        ),
         ([fulldisk.of_volume("rows", 900)], "volume rows", "shoal volume move"),
         ([fulldisk.of_build_cache(900)], "the build cache", f"{DOCKER} builder prune -a"),
-        ([fulldisk.of_other_files(900, [fulldisk.of_images(100)])], "other files of the host", "du -x"),
-        ([], "images", f"{DOCKER} image prune -a"),
+        ([fulldisk.of_other_files(900, [], Path("/data"))], "other files of the host", "du -xh -d 3 /data "),
+        ([], "unused images", f"{DOCKER} image prune -a"),
+        ([*fulldisk.of_images(900, 0), fulldisk.of_volume("rows", 500)], "images in use", "shoal volume move"),
     ],
 )
 def test_the_hint_frees_what_the_reason_names_first(uses, user, advice):
-    (finding,) = fulldisk.check_disk([fulldisk.of_images(100), *uses], {})
+    (finding,) = fulldisk.check_disk([*fulldisk.of_images(100, 100), *uses], {})
     assert finding.why.startswith(f"the largest users are {user} (")
     assert advice in finding.hint
 

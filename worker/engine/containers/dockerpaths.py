@@ -43,6 +43,8 @@ class DockerPaths:
     def is_engine_path(self, source: str) -> bool:
         """Whether the source of a bind means something of this engine. Blocking."""
         if source in SOCKETS:
+            if self._socket is not None and os.path.realpath(source) == os.path.realpath(self._socket):
+                return True  # the link of `shoal node add`
             return not _accepts_connections(Path(source)) and _is_free(Path(source))
         if source == VOLUMES:
             return _is_free(Path(source))
