@@ -97,7 +97,6 @@ nav:
           - reference/endpoints.md
           - reference/tools.md
       - CHANGELOG.md
-      - moved.md
   - Contributing:
       - Project:
           - ARCHITECTURE.md

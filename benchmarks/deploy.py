@@ -1,6 +1,6 @@
 """Time from a one-line change in a three-service app until its new task runs.
 
-All three services are built from source, and the change is in one. Shoal runs `shoald deploy`. dockerd runs what its
+All three services are built from source, and the change is in one. Shoal runs `shoal deploy`. dockerd runs what its
 users do without a registry: `docker compose build`, `docker stack deploy`, and `docker service update --force`, because
 it does not notice a rebuild. Each engine is a swarm of one node, and they take turns. A third swarm, of Shoal, has the
 changed service on a worker, to which the image has to travel.
@@ -30,7 +30,7 @@ from lab.wait import until
 AIM_S = 5.0
 SERVICES = ("db", "api", "web")
 COMMANDS = {
-    "shoald": f"{Path(sys.executable).with_name('shoald')} deploy app",
+    "shoald": f"{Path(sys.executable).with_name('shoal')} deploy app",
     RIVAL: "docker compose -p app build && docker stack deploy -d --resolve-image never -c compose.yaml app && "
     "docker service update -d --force app_web",
 }

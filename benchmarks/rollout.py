@@ -41,7 +41,7 @@ PROJECTS: dict[str, dict[str, object]] = {
     },
     "three": {"services": {"web": {**WEB, "image": "three-web", "deploy": {"replicas": 3, "endpoint_mode": "dnsrr"}}}},
 }
-SHOAL = f"{Path(sys.executable).with_name('shoald')} deploy"
+SHOAL = f"{Path(sys.executable).with_name('shoal')} deploy"
 COMPOSE = "docker compose up -d --build"
 SWARM_CREATE = "docker compose build && docker stack deploy --detach=false --resolve-image never -c compose.yaml three"
 SWARM_UPDATE = "docker compose build && docker service update -q --force three_web"

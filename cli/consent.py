@@ -1,6 +1,7 @@
-"""The one rule for commands that delete or replace data, or remove a stack.
+"""The one rule for confirmation: a step that destroys data or takes something away needs a yes on a terminal, or
+`--yes`. Without either, it is refused before any change. People and scripts have the same rule.
 
-Such a command shows its plan and asks, accepts `--yes` and `--dry-run`, and ends with the way back.
+Such a command shows its plan first, accepts `--dry-run`, and ends with the way back.
 """
 
 from __future__ import annotations
@@ -21,31 +22,44 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
 
 
-def confirm(plan: Iterable[str], args: argparse.Namespace, *, scripts_need_yes: bool = True) -> bool:
-    """Prints the plan. False for a dry run. Raises Cancelled or InvalidArgument without consent.
+def require(
+    args: argparse.Namespace, statement: str = "", *, outcome: str = "nothing was changed", question: str = "Continue?"
+) -> None:
+    """Returns once the user has confirmed. Raises InvalidArgument without a terminal, and Cancelled after a no.
 
     Args:
-        scripts_need_yes: False for a command that a release has run without a question. Scripts rely on that, so only
-            a person who has typed it is asked.
+        statement: sentences that say what the step takes away, unless a printed plan does.
+        outcome: begins the error.
     """
+    if args.yes:
+        return
+    if not prompt.has_terminal():
+        if statement:
+            raise InvalidArgument(f"{outcome}. {statement} To confirm that without a terminal, pass --yes")
+        raise InvalidArgument(f"{outcome}: without a terminal, pass --yes")
+    try:
+        is_confirmed = prompt.ask(f"{statement} {question}".lstrip())
+    except KeyboardInterrupt:
+        raise Cancelled(f"interrupted: {outcome}") from None
+    if not is_confirmed:
+        raise Cancelled(outcome)
+
+
+def confirm(plan: Iterable[str], args: argparse.Namespace) -> bool:
+    """Prints the plan. False for a dry run. Raises as `require`."""
     for line in ("Plan:", *(f"  {step}" for step in plan)):
         output.print_line(output.with_target(line))
-    if args.dry_run or args.yes or not (scripts_need_yes or prompt.is_typed_by_person()):
-        return not args.dry_run
-    if not sys.stdin.isatty():
-        raise InvalidArgument("nothing was changed: without a terminal, pass --yes")
-    if not prompt.confirm():
-        raise Cancelled("nothing was changed")
-    return True
+    if not args.dry_run:
+        require(args)
+    return not args.dry_run
 
 
-def confirm_if_typed(make_plan: Callable[[], Iterable[str]], args: argparse.Namespace) -> bool:
-    """As `confirm`, for a command that a release has run without a plan. For a script, none is made: it would change
-    the output, and its requests could fail."""
-    if not args.dry_run and not prompt.is_typed_by_person():
+def plan_and_confirm(make_plan: Callable[[], Iterable[str]], args: argparse.Namespace) -> bool:
+    """As `confirm`, for a plan that needs requests of its own. With `--yes` nobody reads it, so none is made."""
+    if args.yes and not args.dry_run:
         return True
     try:
-        return confirm(make_plan(), args, scripts_need_yes=False)
+        return confirm(make_plan(), args)
     except KeyboardInterrupt:
         raise Cancelled("interrupted: nothing was changed") from None
 

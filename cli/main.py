@@ -20,10 +20,10 @@ USAGE_STATUS = 2
 INTERRUPTED_STATUS = 130
 
 
-def main(argv: Sequence[str] | None = None, program: str = "shoal") -> int:
-    """Returns the process's exit status. `program`: see `output.program`."""
+def main(argv: Sequence[str] | None = None) -> int:
+    """Returns the process's exit status."""
     words = list(sys.argv[1:] if argv is None else argv)
-    output.program, output.target_flag, output.docker_flag, output.has_named_target = program, (), (), False
+    output.target_flag, output.docker_flag, output.has_named_target = (), (), False
     if isinstance(sys.stdout, io.TextIOWrapper):  # users' text may not fit the locale's encoding
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
@@ -36,8 +36,6 @@ def main(argv: Sequence[str] | None = None, program: str = "shoal") -> int:
 
 
 def _dispatch_command(words: list[str]) -> int:
-    if output.program == "shoald" and words[0].startswith("-"):
-        return _daemon_help()
     if words[:1] == ["__complete"]:
         from cli.completion import complete
 
@@ -57,7 +55,7 @@ def _dispatch_command(words: list[str]) -> int:
     if name in ("-v", "--version"):
         from daemon.version import with_commit
 
-        output.print_line(f"{output.program} {with_commit()}")
+        output.print_line(f"shoal {with_commit()}")
         return 0
     if name not in COMMANDS:
         from cli import dockerhints
@@ -65,7 +63,7 @@ def _dispatch_command(words: list[str]) -> int:
 
         kind = "option" if name.startswith("-") else "command"
         hint = dockerhints.hint_for_command(name) or suggest_similar(name, COMMANDS)
-        output.print_error(f"unknown {kind} {name}{hint}\nRun '{output.program} help' for a list.")
+        output.print_error(f"unknown {kind} {name}{hint}\nRun 'shoal help' for a list.")
         return USAGE_STATUS
     command = COMMANDS[name]
     if command.is_for_this_host:
@@ -104,25 +102,13 @@ def _check_host_command(name: str, arguments: Sequence[str]) -> None:
 
 
 def _format_help() -> str:
-    name = output.program
-    lines = [f"Usage: {name} COMMAND [OPTIONS]"]
+    lines = ["Usage: shoal COMMAND [OPTIONS]"]
     for title, commands in GROUPS.items():
         lines += ["", output.apply_style(f"{title}:", output.BOLD, sys.stdout)]
         lines += [f"  {command:<15}{entry.help}" for command, entry in commands.items()]
     lines += [
         "",
         "Commands for stacks and the swarm follow -H, --context and DOCKER_HOST, as",
-        f"docker does. Run '{name} COMMAND --help' for options and examples.",
+        "docker does. Run 'shoal COMMAND --help' for options and examples.",
     ]
     return "\n".join(lines) + "\n"
-
-
-def _daemon_help() -> int:
-    """`shoald --help`: the commands, and then the long list of the daemon's flags."""
-    from daemon.config import settings
-
-    output.write(sys.stdout, f"{_format_help()}\nWithout a command, shoald runs the daemon.\n\n")
-    with contextlib.suppress(SystemExit):
-        settings.load(["--help"])
-    output.write(sys.stdout, "")  # flushes the flags, which argparse has only buffered
-    return 0

@@ -16,10 +16,6 @@ YELLOW: Final = "33"
 LOG_PREFIX: Final = "| "
 """Marks a line of a program's own output within a message."""
 
-program = "shoal"
-"""The name by which the user has called us, for usage and hints: `shoal` or `shoald`."""
-
-
 target_flag: Sequence[str] = ()
 """The user's `--context` or `-H`, with its value. Without it, a command that a hint names would reach another swarm."""
 docker_flag: Sequence[str] = ()
@@ -27,7 +23,7 @@ docker_flag: Sequence[str] = ()
 has_named_target = False
 """The command has printed which swarm it changes."""
 _SWARM_COMMAND: Final = re.compile(
-    r"(?<![\w./-])(?:shoald?(?= (?:access|alerts|audit|ca|deploy|env|exec|forward|history|http|logs|ls|node|open|plan|"
+    r"(?<![\w./-])(?:shoal(?= (?:access|alerts|audit|ca|deploy|env|exec|forward|history|http|logs|ls|node|open|plan|"
     r"promote|ps|restart|rm|rollback|run|scale|site|status|timeline|volume|wireguard)\b)"
     r"|docker(?= (?:(?:config|network (?:create|rm)|node|secret|service|stack|swarm update) |swarm init,)))"
 )
@@ -48,10 +44,7 @@ def _add_target(line: str) -> str:
 
 
 def _with_flag(match: re.Match[str]) -> str:
-    if match[0] == "docker":
-        return shlex.join(["docker", *docker_flag])
-    # `shoald` takes the flag only after the command, and is always installed together with `shoal`.
-    return shlex.join(["shoal", *target_flag]) if target_flag else match[0]
+    return shlex.join([match[0], *(docker_flag if match[0] == "docker" else target_flag)])
 
 
 def make_printable(text: str) -> str:
@@ -98,7 +91,7 @@ def report_fault(fault: str) -> None:
 
 def print_error(message: str) -> None:
     lines = "\n".join(map(make_printable, with_target(message).split("\n")))
-    write(sys.stderr, f"{apply_style(f'{program}:', RED, sys.stderr)} {lines}\n")
+    write(sys.stderr, f"{apply_style('shoal:', RED, sys.stderr)} {lines}\n")
 
 
 def format_table(rows: Sequence[Sequence[str]]) -> str:

@@ -29,7 +29,7 @@ class _Formatter(argparse.HelpFormatter):
 class Parser(argparse.ArgumentParser):
     def __init__(self, name: str = "", description: str = "", examples: Sequence[str] = (), **options: Any) -> None:
         """`examples`: the words after the command's name. `add_parser` passes `prog` instead of `name`."""
-        prog = options.pop("prog", None) or f"{output.program} {name}"
+        prog = options.pop("prog", None) or f"shoal {name}"
         self.examples = [f"{prog} {example}".rstrip() for example in examples]
         self.advice = ""
         """A further line for errors."""

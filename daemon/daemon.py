@@ -205,7 +205,6 @@ class Daemon:
             *doctor.routes(
                 pathcalls.list_stalled,
                 lambda: [*self._settings.compare(), *self._system.setting_problems(), *self._access_problems()],
-                self._engine.log_rotation,
                 self._self_test.run,
             ),
             *recovery.routes(Recovery(config.data_root, self._engine)),

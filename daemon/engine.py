@@ -15,14 +15,13 @@ from msgspec.structs import replace
 
 from api.errors import NotFound
 from api.types.container import LogConfig
-from api.types.system import LogRotation
 from base.clock import Clock
 from daemon import VERSION
 from daemon.buildkit import ClientFiles, LazyBuildKit
 from daemon.config import replacedocker
 from daemon.config.settings import Config, network_config
 from daemon.enginedb import engine_records
-from daemon.newdefaults import LARGER_RESERVE, RESERVE_HOST, ROTATE_LOGS, new_defaults
+from daemon.logmigration import keep_unlimited_logs
 from worker.engine.builder.builder import Builder
 from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.engine import Containers
@@ -38,7 +37,6 @@ from worker.engine.plugins.engine import Plugins
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
 from worker.engine.remap import NOT_REMAPPED, Remap
-from worker.engine.reserve.limits import DEFAULT_BYTES, EARLIER_DEFAULT_BYTES
 from worker.engine.reserve.reserve import HostReserve
 from worker.engine.runtime import scopes
 from worker.engine.runtime.host import read_host
@@ -60,18 +58,11 @@ class Engine:
     ) -> None:
         """`api_socket`, `own_sockets`: see `containers.deps.Deps`."""
         data, run = config.data_root, config.exec_root
-        self.new_defaults = new_defaults(data)
-        rotate_logs = ROTATE_LOGS in self.new_defaults
-        self.lacks_reserve = config.host_reserve is None and RESERVE_HOST not in self.new_defaults
-        """The installation is older than the reserve, and its administrator has not decided yet."""
-        reserve_bytes = 0 if self.lacks_reserve else config.host_reserve
-        default_bytes = DEFAULT_BYTES if LARGER_RESERVE in self.new_defaults else EARLIER_DEFAULT_BYTES
-        self.reserve = HostReserve(reserve_bytes, _parent_of_containers(config), run, default_bytes)
-        defaults = replace(config.containers, rotate_logs=rotate_logs, task_pids_limit=self.reserve.task_pids_limit)
+        self._data_root = data
+        self.reserve = HostReserve(config.host_reserve, _parent_of_containers(config), run)
+        defaults = replace(config.containers, task_pids_limit=self.reserve.task_pids_limit)
         if self.reserve.containers is not None and self.reserve.cgroup and _uses_system_slice(config):
             defaults = replace(defaults, task_cgroup_parent=scopes.SHARED.slice)
-        unlimited = config.log_driver == "json-file" and not config.log_opts.get("max-size") and not rotate_logs
-        self.log_rotation = LogRotation(unlimited_by_default=unlimited)
         self.remap = Remap(config.ids, data, run / "remap") if config.ids.uids else NOT_REMAPPED
         self.records = engine_records(data, run)
         self.events = EventBus(clock)
@@ -166,6 +157,7 @@ class Engine:
             await self.runtime.open()
             stack.push_async_callback(self.runtime.close)
             await self.reserve.apply()
+            await keep_unlimited_logs(self._data_root, ContainerStore(self.records))
             await self.containers.start_up()
             stack.push_async_callback(self.containers.close)
             self.task_logs.start()

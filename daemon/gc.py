@@ -15,10 +15,9 @@ from base.clock import NS
 from base.supervise import OnFailure, TaskOwner
 from daemon.config.settings import Config
 from daemon.engine import Engine
-from daemon.newdefaults import LIMIT_BUILD_CACHE
 from worker.engine.gc.buildcache import CacheCollector
 from worker.engine.gc.images import ImageCollector
-from worker.engine.gc.policy import CacheRule, rule_of_new_installations
+from worker.engine.gc.policy import CacheRule, default_rule
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +32,7 @@ class GarbageCollection:
     def __init__(self, config: Config, engine: Engine, needed: Callable[[], Awaitable[Collection[str]]]) -> None:
         self._config = config
         self._images = ImageCollector(engine.store, config.image_policy, needed)
-        self._cache_rules = _cache_rules(config, engine)
+        self._cache_rules = _cache_rules(config)
         self._cache = CacheCollector(engine.store, engine.builder, self._cache_rules)
         self._pressure = engine.disk_pressure
         self._owner = TaskOwner("gc")
@@ -64,12 +63,10 @@ class GarbageCollection:
         await self._owner.close()
 
 
-def _cache_rules(config: Config, engine: Engine) -> tuple[CacheRule, ...]:
+def _cache_rules(config: Config) -> tuple[CacheRule, ...]:
     if config.builder_gc is not None:
         return config.builder_gc
-    if LIMIT_BUILD_CACHE in engine.new_defaults:
-        return (rule_of_new_installations(shutil.disk_usage(config.data_root).total),)
-    return ()
+    return (default_rule(shutil.disk_usage(config.data_root).total),)
 
 
 async def _release_memory() -> None:

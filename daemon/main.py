@@ -1,12 +1,11 @@
-"""`shoald`: runs the daemon. For `shoald COMMAND` and `shoald --help` it starts the program `shoal` in its place."""
+"""`shoald`: runs the daemon."""
 
 from __future__ import annotations
 
-import os
+import shlex
+import signal
 import sys
 from collections.abc import Sequence
-
-from base import interpreter
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -15,9 +14,11 @@ def main(argv: Sequence[str] | None = None) -> int:
         print("shoald: refuses to run under python -O: assertions guard its invariants", file=sys.stderr)
         return 2
     words = list(sys.argv[1:] if argv is None else argv)
-    if words and (not words[0].startswith("-") or {"-h", "--help"} & set(words)):
-        command = interpreter.command("cli.shoald", sys.argv[0], *words, libraries=True)
-        os.execv(command[0], command)
+    if words and not words[0].startswith("-"):
+        print(f"shoald: this is the daemon, which has no commands. Run shoal {shlex.quote(words[0])}", file=sys.stderr)
+        return 2
+    if {"-h", "--help"} & set(words):
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # no traceback for `shoald --help | head`
     from daemon import process
 
     return process.run(words)

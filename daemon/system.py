@@ -48,7 +48,6 @@ from worker.engine.images.views import count_images
 from worker.engine.logs.drivers.options import DRIVERS
 from worker.engine.networks.probes.pathmtu import SIZES
 from worker.engine.pluginclient.protocol import LOG
-from worker.engine.reserve.limits import MIB
 from worker.engine.runtime import scopes
 from worker.engine.runtime.host import Host, read_host
 
@@ -216,12 +215,6 @@ class System:
         ]
 
     def _reserve_problems(self) -> list[str]:
-        if self._engine.lacks_reserve:
-            size = f"{self._engine.reserve.advised_bytes // MIB}MB"
-            return [
-                f'containers can use up the memory and process IDs of this host: set "host-reserve": "{size}" in '
-                '/etc/shoal/daemon.json and restart shoald, or set it to "0" to accept that'
-            ]
         if self._config.host_reserve and not self._engine.reserve.cgroup:
             return ["host-reserve does not limit all containers together, because their cgroup is not Shoal's own"]
         return [self._engine.reserve.problem] if self._engine.reserve.problem else []

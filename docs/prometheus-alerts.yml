@@ -8,11 +8,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Problem with {{ $labels.about }}: {{ $labels.kind }} {{ $labels.name }}"
-          description: "Run shoald doctor on a manager to see the cause and a fix."
+          description: "Run shoal doctor on a manager to see the cause and a fix."
       - alert: ShoalWithoutLeader
         expr: max(swarm_manager_leader) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "The swarm has no leader"
-          description: "Changes fail, and lost tasks are not replaced. Bring a majority of the managers back, and run shoald doctor on each."
+          description: "Changes fail, and lost tasks are not replaced. Bring a majority of the managers back, and run shoal doctor on each."

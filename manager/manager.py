@@ -343,7 +343,7 @@ class Manager:
         """Only a failure of Raft ends the manager. Everything else is restarted alone."""
         leader_loops = rehearsal.gate_loops(self.store, parts.leader_loops(), self.repository_read)
         leader_loops = releasegate.gate_loops(self.store, leader_loops)
-        leadership = Leadership(parts.raft, lambda: self._initialize_or_migrate_store(parts.raft), leader_loops)
+        leadership = Leadership(parts.raft, lambda: self._initialize_or_migrate_store(parts), leader_loops)
         loops: Loops = {
             "leadership": leadership.run,
             "cluster": lambda: self._follow_cluster(parts.raft),
@@ -381,14 +381,15 @@ class Manager:
                 return
             raise next(error for error in group_error.exceptions if not isinstance(error, _Removed)) from group_error
 
-    async def _initialize_or_migrate_store(self, raft: RaftNode) -> None:
+    async def _initialize_or_migrate_store(self, parts: Parts) -> None:
         """A new leader's first act: migrate the store, or write the first objects of a new swarm."""
         await migrate(self.store)
+        parts.migrated.set()
         if self._founding is None or self.store.view().cluster() is not None:
             return
         cluster, node = self._founding.cluster, self._founding.node
         assert node.manager_status is not None
-        status = msgspec.structs.replace(node.manager_status, raft_id=raft.raft_id)
+        status = msgspec.structs.replace(node.manager_status, raft_id=parts.raft.raft_id)
 
         def change(batch: Batch) -> None:
             batch.put(cluster)

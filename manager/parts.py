@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -74,6 +76,9 @@ from raft.errors import NotLeader
 from raft.node import RaftNode
 from raft.transport.grpc import GrpcTransport
 
+MIGRATION_WAIT_S = 1.0
+"""Short, because this manager may lose its leadership meanwhile."""
+
 
 class Parts:
     """Made once the manager knows its Raft ID."""
@@ -96,10 +101,10 @@ class Parts:
         self._node_id = node_id
         self._channel = channel
         self.raft = raft
+        self.migrated = asyncio.Event()
+        """This manager has run the migrations. Their result is in the log, so it holds for its later terms too."""
         self.membership = Membership(store, raft, transport.responds_elsewhere)
-        self.link = link = LeaderLink(
-            raft, channel, partial(joining.learn_address, store, transport), partial(releasegate.admit, store)
-        )
+        self.link = link = LeaderLink(raft, channel, partial(joining.learn_address, store, transport), self._admit)
         self.dispatcher = dispatcher = Dispatcher(
             store, lambda: _not_leader_error(raft), self.rival_addr, raft.previous_leader, raft.read_barrier
         )
@@ -123,6 +128,16 @@ class Parts:
         self.ca = CaServer(CaStore(store, link), store.clock)
         self.attachments = Attachments(store, dispatcher.node_progress)
         self.quorum_mailboxes = QuorumMailboxes(store, state_dir / QUORUM_ALERTS)
+
+    async def _admit(self, operation: ops.Operation) -> None:
+        """Raises Unavailable. The code of operations knows only today's form of what is stored."""
+        if self.raft.status().is_leader and not self.migrated.is_set():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(MIGRATION_WAIT_S):
+                    await self.migrated.wait()
+            if not self.migrated.is_set():
+                raise NotLeader  # nothing was done, so the asking manager tries again
+        await releasegate.admit(self._store, operation)
 
     def rival_addr(self) -> str:
         """The address of a manager that `--force-new-cluster` removed here and that was seen to lead the old swarm

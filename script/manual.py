@@ -113,7 +113,7 @@ def reference() -> Iterator[str]:
 
     yield "# Commands and flags\n"
     yield "<!-- Generated: .venv/bin/python script/manual.py reference >docs/reference/commands.md -->\n"
-    yield "`shoald` runs the daemon, and accepts the commands of `shoal`. For everything else, use the docker CLI.\n"
+    yield "`shoald` runs the daemon, and `shoal` has the commands. For everything else, use the docker CLI.\n"
     yield Path(__file__).with_name("client.md").read_text()
     programs = list(with_subcommands())
     common = find_common_flags(programs)
@@ -150,7 +150,7 @@ def man() -> Iterator[str]:
 
     yield '.TH SHOALD 8 "" Shoal\n.SH NAME\nshoald, shoal \\- container engine and swarm orchestrator'
     yield ".SH SYNOPSIS\n.B shoald\n[OPTIONS]\n.br\n.B shoal\nCOMMAND [OPTIONS]"
-    yield ".SH DESCRIPTION\nWithout a command, shoald runs the daemon, which serves the Docker Engine API.\n.SH OPTIONS"
+    yield ".SH DESCRIPTION\nshoald runs the daemon, which serves the Docker Engine API.\n.SH OPTIONS"
     yield from options(daemon())
     yield ".SH COMMANDS"
     for program in with_subcommands():
@@ -161,16 +161,9 @@ def man() -> Iterator[str]:
 
 
 def bash() -> Iterator[str]:
-    def words(program: Program) -> str:
-        flags = [name for each in program.arguments for name in each.names if name.startswith("--")]
-        return " ".join([*(choice for each in program.arguments for choice in each.choices), *flags, "--help"])
-
-    yield "_shoald() {\n    local words\n    case $COMP_CWORD:${COMP_WORDS[1]} in"
-    yield f"        1:*) words='{' '.join(sorted(COMMANDS))} {words(daemon())}' ;;"
-    for program in commands():
-        yield f"        *:{program.name.split()[1]}) words='{words(program)}' ;;"
-    yield f"        *) words='{words(daemon())}' ;;"
-    yield '    esac\n    mapfile -t COMPREPLY < <(compgen -W "$words" -- "${COMP_WORDS[COMP_CWORD]}")\n}'
+    flags = [name for each in daemon().arguments for name in each.names if name.startswith("--")]
+    words = " ".join([*flags, "--help"])
+    yield f"_shoald() {{\n    mapfile -t COMPREPLY < <(compgen -W '{words}' -- \"${{COMP_WORDS[COMP_CWORD]}}\")\n}}"
     yield "complete -o default -F _shoald shoald"
 
 

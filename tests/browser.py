@@ -257,8 +257,8 @@ async def compute(tab: Tab) -> None:
 
 @contextlib.contextmanager
 def serve_web_ui(path: Path, *flags: str) -> Iterator[str]:
-    """`shoald open` for a daemon's socket, for the length of a block: the link that it prints."""
-    command = [sys.executable, "-m", "daemon.main", "open", "-H", f"unix://{path}", *flags]
+    """`shoal open` for a daemon's socket, for the length of a block: the link that it prints."""
+    command = [sys.executable, "-m", "cli", "open", "-H", f"unix://{path}", *flags]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT) as process:
         assert process.stdout is not None
         assert process.stderr is not None

@@ -21,6 +21,7 @@ from api.client.target import Target
 from api.client.tls import CHUNK_BYTES
 from api.client.transport import CONNECT_S, Transport, transport_for
 from api.errors import KIND_HEADER, Unavailable
+from api.types.levels import LEVEL, LEVEL_HEADER
 
 T = TypeVar("T")
 Headers = Mapping[str, str]
@@ -284,7 +285,7 @@ class _Listed(BaseException):
 
 
 def _encode_body(body: object, headers: Headers | None) -> tuple[bytes | None, dict[str, str]]:
-    sent = {**uiuser.user_headers(), **(headers or {})}
+    sent = {LEVEL_HEADER: str(LEVEL), **uiuser.user_headers(), **(headers or {})}
     if body is None:
         return None, sent
     return msgspec.json.encode(body), sent | {"Content-Type": "application/json"}

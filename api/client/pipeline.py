@@ -18,7 +18,6 @@ REQUESTS_MAX: Final = 30
 """The daemon stops reading at 32 waiting requests."""
 BYTES_MAX: Final = 60_000
 """More might not fit into the buffers, and then both sides would wait for the other to read."""
-STALL_S: Final = 1.0
 
 
 class Request(NamedTuple):
@@ -46,15 +45,12 @@ def exchange(connection: http.client.HTTPConnection, requests: Sequence[Request]
     while len(messages) > 1 and sum(map(len, messages)) > BYTES_MAX:
         messages.pop()
     connection.sock.sendall(b"".join(messages))
-    stream = _Stream(connection.sock)
-    source = cast(socket.socket, _SharedReader(stream))
-    for number, request in enumerate(requests[: len(messages)], 1):
-        stream.may_stall = 1 < number == len(messages)
+    source = cast(socket.socket, _SharedReader(_Stream(connection.sock)))
+    for request in requests[: len(messages)]:
         response = http.client.HTTPResponse(source, method=request.method)
         response.begin()
-        stream.may_stall = False
         result = read_response(response)
-        if response.will_close or stream.has_stalled:
+        if response.will_close:
             connection.close()
         yield result
         if connection.sock is None:
@@ -70,31 +66,18 @@ def _encode(request: Request) -> bytes:
 
 
 class _Stream(io.RawIOBase):
+    """Unlike a file of `makefile`, it does not keep the socket open."""
+
     def __init__(self, stream: socket.socket) -> None:
         self._socket = stream
-        self.may_stall = self.has_stalled = False
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
-        data = self._receive_last(len(buffer)) if self.may_stall else self._socket.recv(len(buffer))
+        data = self._socket.recv(len(buffer))
         buffer[: len(data)] = data
         return len(data)
-
-    def _receive_last(self, size: int) -> bytes:
-        """A daemon of 0.8.0 or earlier holds the last request back if a packet ends inside the blank line of its head.
-        Empty lines then release the request. Some proxies refuse them, so they are the exception."""
-        self.may_stall, timeout_s = False, self._socket.gettimeout()
-        self._socket.settimeout(STALL_S)
-        try:
-            return self._socket.recv(size)
-        except TimeoutError:
-            self.has_stalled = True
-        finally:
-            self._socket.settimeout(timeout_s)
-        self._socket.sendall(b"\r\n\r\n")
-        return self._socket.recv(size)
 
 
 class _SharedReader(io.BufferedReader):

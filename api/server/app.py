@@ -28,6 +28,7 @@ from api.server.errormap import status_of, words_of
 from api.server.forms import merge_form
 from api.server.http import Route, is_admin, version_of
 from api.server.requestkeys import HEADERS, HIJACKED, IDENTITY, STREAMING, VERSION
+from api.types.levels import CLIENT_TOO_OLD, LEVEL_HEADER, OLDEST_LEVEL
 from api.wire import versions
 from base import diskerrors
 from base.supervise import TaskOwner
@@ -199,6 +200,7 @@ class App:
 
     async def _route_request(self, request: web.Request) -> web.StreamResponse:
         self._refuse_pages(request)
+        _refuse_outdated_client(request)
         request[VERSION], path = versions.split(request.rel_url.raw_path)
         if request.method == "OPTIONS":
             return web.Response(status=200)
@@ -290,6 +292,13 @@ class App:
         body = msgspec.json.encode({"message": message}) + b"\n"
         headers = {errors.KIND_HEADER: kind.__name__}
         return web.Response(body=body, status=status, content_type="application/json", headers=headers)
+
+
+def _refuse_outdated_client(request: web.Request) -> None:
+    """Raises Conflict, because a client takes some other errors for a missing feature, and goes on without it."""
+    level = request.headers.get(LEVEL_HEADER)
+    if level is not None and level in map(str, range(OLDEST_LEVEL)):
+        raise errors.Conflict(CLIENT_TOO_OLD)
 
 
 async def _run_catching_errors(route: Route, request: web.Request) -> web.StreamResponse | Exception:

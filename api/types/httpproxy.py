@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from msgspec.structs import replace
-
 from api.types.base import Api, Record
 from api.types.objects import Meta
 
@@ -86,7 +84,7 @@ class HttpPolicy(Record, frozen=True, kw_only=True):
     preflight: bool = False
     """CORS preflight requests need no login."""
     stripped: tuple[str, ...] = ()
-    """The prefixes that `strip_prefix` removes, if not the route's own. See `HttpRoute.closed_on_older_nodes`."""
+    """The prefixes that `strip_prefix` removes, if not the route's own."""
 
     @property
     def controls_access(self) -> bool:
@@ -132,17 +130,10 @@ class HttpRoute(Record, frozen=True, kw_only=True):
     users: HttpUsers | None = None
     """None if the policy's secret is missing or unusable."""
     page: bytes = b""
-    closed_on_older_nodes: bool = False
-    """From a leader of 0.4.0: the policy has `maintenance` only for earlier nodes, which ignore `stripped`."""
 
     @property
     def served(self) -> list[HttpRoute]:
-        return [route._without_maintenance() for route in self.routes] or [self]
-
-    def _without_maintenance(self) -> HttpRoute:
-        if not self.closed_on_older_nodes or self.policy is None:
-            return self
-        return replace(self, policy=replace(self.policy, maintenance=False), closed_on_older_nodes=False)
+        return self.routes or [self]
 
 
 # --- stored by managers -----------------------------------------------------------------------------------------------
@@ -177,8 +168,7 @@ class HttpConfig(Record, frozen=True, kw_only=True):
 
 
 class HttpAccessControl(Record, frozen=True, kw_only=True):
-    """Exists while a route has access control. A manager that is downgraded to release 0.2.0 would ignore those labels,
-    and serve the route to everybody. It cannot read this table, so it stops instead."""
+    """Unused. Releases up to 0.9.0 stored it, and an unknown table would fail the load of a store."""
 
     id: str
     meta: Meta = Meta()

@@ -17,6 +17,9 @@ LEVEL = 11
 """The level of this release. Releases without a reported level have level 0."""
 OLDEST_RELEASE, OLDEST_LEVEL = "0.9.0", 10
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
+LEVEL_HEADER = "Shoal-Level"
+"""The level of a client's release. Those up to 0.9.0 send none."""
+CLIENT_TOO_OLD = f"this client is too old for the swarm's release: upgrade shoal to {OLDEST_RELEASE} or later"
 
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
 

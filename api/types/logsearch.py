@@ -67,5 +67,3 @@ class LogSearchMessage(Api, kw_only=True, omit_defaults=True):
     task: str = ""
     lines: list[MatchedLine] = []
     missing: str = ""
-    outdated: bool = False
-    """Only from daemons up to 0.4.0: the node's release cannot search, and keeps no logs of removed tasks."""

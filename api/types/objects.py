@@ -251,7 +251,7 @@ class UpdateStatus(Record, frozen=True, kw_only=True):
     failure: str = ""
     """For an automatic rollback: how a task of the update ended."""
     wait: WaitCause | None = None
-    """What `message` says that the update waits for. Read it with `api.rules.waits`."""
+    """What `message` says that the update waits for."""
 
 
 class GivenLogin(Record, frozen=True, kw_only=True):

@@ -109,6 +109,9 @@ class Origin(Spec, frozen=True, kw_only=True):
     """In seconds since 1970. With it, a clone without the history can tell which of two commits is newer."""
     writable_copies: list[str] = []
     """The project's paths that the services have as copies, although the Compose file mounts them without `:ro`."""
+    committed_files: dict[str, str] = {}
+    """By their paths in the repository, git's IDs of the Compose files. Empty unless the checkout was clean, and the
+    commit has them all. With them, a clone without the history can tell whether a later commit has changed them."""
 
 
 class StackRevision(Record, frozen=True, kw_only=True):

@@ -26,15 +26,6 @@ class RequestCounts(NamedTuple):
     """Responses with a status of 500 or above."""
 
 
-class ForwardedCounts(NamedTuple):
-    """Of a service's present tasks, so the counts also fall."""
-
-    requests: int
-    """Those that the proxy has passed to a task."""
-    responses: int
-    """Those that a task has begun, with any status."""
-
-
 class RouteTraffic(Record, frozen=True, kw_only=True):
     """The requests for a route's tasks, since the start of the node's daemon. The proxy's refusals are left out."""
 
@@ -59,10 +50,8 @@ class ProxyUsage(Record, frozen=True, kw_only=True):
     """By service id, since the start of the proxy's process."""
     unreachable: list[str] = []
     """The ids of the services whose tasks accepted no connection for the latest requests."""
-    forwarded: dict[str, ForwardedCounts] = {}
-    """By service id. Only for swarms with nodes of 0.4.0."""
     routes: list[RouteTraffic] | None = None
-    """None from nodes of 0.4.0."""
+    """Always a list. It is sent also when it is empty, because a leader of 0.9.0 misreads a report without it."""
 
 
 class BackgroundProblem(Record, frozen=True, kw_only=True):

@@ -188,11 +188,6 @@ class ValuesBody(Api, kw_only=True):
     removed_files: list[str] = []
     """Env files whose variables are all unset after this request."""
 
-    @property
-    def changes_files(self) -> bool:
-        """Whether managers of release 0.7.0 would ignore a part of it."""
-        return self.move is not None or bool(self.removed_files) or any(value.overrides for value in self.values)
-
 
 class DirectoryView(Api, kw_only=True):
     """Of the archive of a copied directory."""

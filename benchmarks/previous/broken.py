@@ -59,7 +59,7 @@ SHAPES: Final = (
 
 def errors(files: Path, site: Swarm, program: Sequence[str]) -> dict[str, float]:
     """Returns by row the seconds from the first failed request to the last."""
-    client = program or [str(Path(sys.executable).with_name("shoald"))]
+    client = program or [str(Path(sys.executable).with_name("shoal"))]
     with ThreadPoolExecutor(len(SHAPES)) as pool:
         seconds = pool.map(partial(_measure, files, site, client), range(len(SHAPES)))
         return {f"errors of a broken version: {shape.name}": one for shape, one in zip(SHAPES, seconds, strict=True)}

@@ -18,7 +18,7 @@ SERVER = ["sh", "-c", "echo ok > /index.html && exec httpd -f"]
 
 def update(files: Path, site: Swarm, program: Sequence[str], turn: int) -> dict[str, float]:
     """Returns seconds by row, until the command ends. The server listens at once, and has no health check."""
-    client = program or [str(Path(sys.executable).with_name("shoald"))]
+    client = program or [str(Path(sys.executable).with_name("shoal"))]
     seconds = {}
     for name, shape in SHAPES.items():
         directory = files / site.lab.name / name

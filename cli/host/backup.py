@@ -28,7 +28,7 @@ import msgspec
 
 from api.client.client import Client, Unreachable
 from api.client.target import local_target
-from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unauthorized, Unavailable
+from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unauthorized, Unavailable
 from base import decoding
 from base.clock import SystemClock, rfc3339nano
 from base.hostport import join_host_port, split
@@ -154,10 +154,7 @@ def catch_up(host: str) -> None:
     """Bring this manager's log up to all writes acknowledged so far, and have the audit log record the backup.
     Raises as `ask_daemon`."""
     with _connect_to_daemon(host) as client:
-        try:
-            client.request("POST", "/swarm/backup")
-        except NotSupported:  # a daemon of 0.3.1, where any read of the swarm waits for the writes
-            client.request("GET", "/swarm")
+        client.request("POST", "/swarm/backup")
 
 
 def ask_daemon(host: str, address: str) -> dict[str, Any]:

@@ -104,7 +104,7 @@ def uninstall(words: Sequence[str]) -> str:
     if args.purge:
         cleanup.end_containers(config, dry_run=True)
         plan.append(f"delete all containers, images, volumes and networks of this host, and all of {config.data_root}")
-    if (args.purge or args.dry_run) and not consent.confirm_if_typed(lambda: plan, args):
+    if (args.purge or args.dry_run) and not consent.plan_and_confirm(lambda: plan, args):
         return consent.DRY_RUN
     if args.purge:
         cleanup.end_containers(config)

@@ -8,7 +8,7 @@ from api.client.client import Client
 from api.client.target import local_target
 from api.server.routers.recovery import Losses, Removal
 from base.hostsocket import DEFAULT_HOST
-from cli import consent, output
+from cli import consent
 from cli.parser import Parser
 
 
@@ -32,7 +32,7 @@ def main(words: Sequence[str]) -> str:
         if not args.remove and not args.remove_all:
             return "\n".join(describe(client.get("/debug/losses", Losses)))
         removal = Removal(ids=args.remove or [], all=args.remove_all)
-        if not consent.confirm_if_typed(lambda: _plan_removal(client.get("/debug/losses", Losses), removal), args):
+        if not consent.plan_and_confirm(lambda: _plan_removal(client.get("/debug/losses", Losses), removal), args):
             return consent.DRY_RUN
         before = client.post("/debug/losses/remove", Losses, removal)
         after = client.get("/debug/losses", Losses)
@@ -64,8 +64,8 @@ def describe(losses: Losses) -> Iterator[str]:
         state = "running" if unknown.running else "not running"
         yield f"container {unknown.id} has no record: {state}, wrote {unknown.bytes} bytes, {unknown.path}"
     if losses.unknown:
-        yield f"Remove them with: {output.program} recover --remove ID, or --remove-all"
+        yield "Remove them with: shoal recover --remove ID, or --remove-all"
     elif all(rebuilt.whole for rebuilt in losses.rebuilt):
         yield "No missing records or unknown containers."
     else:
-        yield f"No unknown containers. If nothing is missing, run {output.program} recover --remove-all"
+        yield "No unknown containers. If nothing is missing, run shoal recover --remove-all"

@@ -40,7 +40,7 @@ def check() -> None:
 def link(unit_directory: Path, data_root: Path) -> None:
     """After `check`. Idempotent."""
     MARKER.parent.mkdir(parents=True, exist_ok=True)
-    MARKER.write_text("shoald takes dockerd's place while this file exists. shoald uninstall removes it.\n")
+    MARKER.write_text("shoald takes dockerd's place while this file exists. shoal uninstall removes it.\n")
     DOCKER_CONFIG_FILE.parent.mkdir(exist_ok=True)
     if not os.path.islink(DATA):
         for directory, _, _ in os.walk(DATA, topdown=False):

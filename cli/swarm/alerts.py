@@ -142,7 +142,7 @@ def _add_receiver(client: Client, args: argparse.Namespace) -> str:
         replace=args.replace,
     )
     client.request("POST", path, body)
-    return f"receiver {args.name} ({body.type}) is set; check it with {output.program} alerts test {args.name}"
+    return f"receiver {args.name} ({body.type}) is set; check it with shoal alerts test {args.name}"
 
 
 def _remove_receiver(client: Client, args: argparse.Namespace) -> str:
@@ -229,7 +229,7 @@ def _format_receivers(report: AlertsReport) -> Iterator[str]:
     if rows:
         yield output.format_table([("RECEIVER", "TYPE", "OPEN", "QUEUED", "LAST DELIVERY", "ERROR"), *rows])
     else:
-        yield f"Nobody is told of faults: add a receiver with {output.program} alerts add"
+        yield "Nobody is told of faults: add a receiver with shoal alerts add"
 
 
 def _format_silences(report: AlertsReport) -> Iterator[str]:

@@ -11,7 +11,6 @@ from typing import Final, NoReturn
 from api.client.client import Client
 from api.errors import ShoalError, Unavailable
 from api.types.exec import ExecBody, ExecInspect, ExecResponse, ExecStartBody
-from cli import output
 from cli.parser import SERVICE, Parser
 from cli.swarm.common import terminal
 from cli.swarm.common.polling import Poll
@@ -41,7 +40,7 @@ def main(words: Sequence[str]) -> NoReturn:
     parser.add_target()
     at = words.index("--") if "--" in words else len(words)
     if "--" not in words:
-        parser.advice = f"Put -- before a command that has options: {output.program} exec db -- ls -l"
+        parser.advice = "Put -- before a command that has options: shoal exec db -- ls -l"
     args = parser.parse(words[:at])
     args.command += words[at + 1 :]
     run_and_exit(_exec_in_task, args)

@@ -35,7 +35,7 @@ def main(words: Sequence[str]) -> str:
             return client.post("/swarm/http/ca", InternalCa).certificate.rstrip()
         if args.action == "renew":
             client.request("POST", "/swarm/http/renew", host=args.name)
-            return f"renewal of {args.name} requested; {output.program} http shows the result"
+            return f"renewal of {args.name} requested; shoal http shows the result"
         if args.action == "set":
             client.request("POST", "/swarm/http/settings", change)
         content = client.request("GET", "/swarm/http")
@@ -118,9 +118,9 @@ def _format_report(report: HttpReport) -> Iterator[str]:
     if not report.access_log:
         yield "Log:      off"
     if not report.acme_directory:
-        yield f"ACME:     no directory; choose one with {output.program} http set --acme-directory URL --accept-terms"
+        yield "ACME:     no directory; choose one with shoal http set --acme-directory URL --accept-terms"
     elif not report.acme_terms_accepted:
-        hint = f"accept its terms of service with {output.program} http set --accept-terms"
+        hint = "accept its terms of service with shoal http set --accept-terms"
         yield f"ACME:     {report.acme_directory}; {hint}"
     else:
         yield f"ACME:     {report.acme_directory}" + (f" ({report.acme_email})" if report.acme_email else "")

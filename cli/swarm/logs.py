@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from api.client.client import Client
 from api.client.responses import decode
-from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError, Unavailable
+from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
 from api.types.labels import STACK_LABEL
 from api.types.logs import LogBatchView
 from api.types.logsearch import LogSearchMessage
@@ -113,28 +113,18 @@ class _Found(NamedTuple):
     lines: list[Line]
     tasks: set[str]
     missing: list[str]
-    outdated: set[str]
-    """The IDs of the nodes that cannot search."""
 
 
-def _search_logs(client: Client, args: argparse.Namespace, since: int, **selection: object) -> _Found | None:
-    """None if the manager's release cannot search."""
-    result = _Found([], set(), [], set())
+def _search_logs(client: Client, args: argparse.Namespace, since: int, **selection: object) -> _Found:
+    result = _Found([], set(), [])
     query = {"since": _format_seconds(since), "tail": args.tail, "grep": args.grep, **selection}
-    try:
-        for lines in client.stream_lines("/swarm/logs/search", **query):
-            for message in (decode(line, LogSearchMessage) for line in lines):
-                source = f"{message.task}@{message.node}"
-                result.lines.extend(
-                    Line(_parse_line_time(line.time), source, line.text.encode()) for line in message.lines
-                )
-                result.tasks.update([message.task_id] if message.task_id else [])
-                if message.outdated:
-                    result.outdated.add(message.node_id)
-                elif message.missing:
-                    result.missing.append(f"node {message.node}: {message.missing}")
-    except NotSupported:
-        return None
+    for lines in client.stream_lines("/swarm/logs/search", **query):
+        for message in (decode(line, LogSearchMessage) for line in lines):
+            source = f"{message.task}@{message.node}"
+            result.lines.extend(Line(_parse_line_time(line.time), source, line.text.encode()) for line in message.lines)
+            result.tasks.update([message.task_id] if message.task_id else [])
+            if message.missing:
+                result.missing.append(f"node {message.node}: {message.missing}")
     return result
 
 
@@ -149,8 +139,6 @@ def _parse_line_time(text: str) -> int:
 def _print_removed(client: Client, args: argparse.Namespace, since: int) -> bool:
     """Returns whether a node has logs of a service or stack with this name."""
     result = _search_logs(client, args, since, services=args.name, stack=args.name)
-    if result is None:
-        return False
     if not result.tasks:
         output.warn(*(f"cannot look for kept logs on {missing}" for missing in result.missing))
         return False
@@ -178,7 +166,7 @@ def _print_logs(
         wanted = ",".join(str(service.spec["Name"]) for service in services)
         result = _search_logs(client, args, since, services=wanted, stack=stack, removed=args.follow)
     held, missing = (result.lines, result.missing) if result else ([], [])
-    if result and not args.follow and not result.outdated:
+    if result and not args.follow:
         printer.print(held)
         _raise_if_logs_missing(missing)
         return

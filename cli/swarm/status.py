@@ -60,7 +60,7 @@ def main(words: Sequence[str]) -> str:
     reports = decode(content, list[ServiceReport])
     if stack:
         if args.name is None and len(reports) > len(stack):
-            output.note(f"this is the stack {name}. {output.program} status --all also shows the other services")
+            output.note(f"this is the stack {name}. shoal status --all also shows the other services")
         reports = [report for report in reports if report.id in stack]
     if args.json:
         return output.as_json(reports if stack else content)
@@ -80,7 +80,7 @@ def _chosen_name(client: Client, args: argparse.Namespace) -> str | None:
 def _read_problems(client: Client) -> list[Problem]:
     try:
         return client.get("/swarm/troubles", list[Problem])
-    except ShoalError:  # a manager of an earlier release
+    except ShoalError:  # the rest of the status matters most during an outage
         return []
 
 
@@ -101,7 +101,7 @@ def _print_problems(problems: Sequence[Problem], name: str | None, stack: Collec
             others += 1
     if others and stack:
         faults = "1 other fault" if others == 1 else f"{others} other faults"
-        output.warn(f"the swarm has {faults}: see {output.program} status --all")
+        output.warn(f"the swarm has {faults}: see shoal status --all")
 
 
 def _describe_problem(problem: ProblemEntry) -> str:
@@ -113,7 +113,7 @@ def _note_protection(client: Client) -> None:
     """On standard error, because programs read the table."""
     try:
         report = client.get("/swarm/site", SiteReport)
-    except ShoalError:  # a manager of an earlier release
+    except ShoalError:  # the rest of the status matters most during an outage
         return
     if last := protection.last_backup(report, time.time_ns()):
         output.note(last)
@@ -128,7 +128,7 @@ def promote(words: Sequence[str]) -> str:
     with connect(args, changes=True) as client:
         args.service = project.full_name(client, args.service)
         client.request("POST", f"{service_path(args.service)}/promote")
-    return f"{args.service} is promoted; {output.program} status {args.service} shows the rollout"
+    return f"{args.service} is promoted; shoal status {args.service} shows the rollout"
 
 
 # --- all services -----------------------------------------------------------------------------------------------------
@@ -228,7 +228,7 @@ def _format_canary(report: ServiceReport) -> Iterator[str]:
         return
     yield f"{canary.image} is waiting for promotion; {canary.running_tasks} of {canary.count} canary tasks running"
     yield f"promoted: {canary.promoted_image}"
-    yield f"next: {output.program} promote {report.name}, or docker service rollback {report.name}"
+    yield f"next: shoal promote {report.name}, or docker service rollback {report.name}"
 
 
 def _format_schedule(report: ServiceReport) -> Iterator[str]:

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import Internal, InvalidArgument, NotFound, NotSupported, ShoalError, Unavailable
+from api.errors import Internal, InvalidArgument, NotFound, ShoalError, Unavailable
 from api.types.volumeviews import (
     BackupBody,
     BackupView,
@@ -59,7 +59,7 @@ def main(words: Sequence[str]) -> str:
                 args.name = project.full_name(client, args.name)
             return run(client, args)
     except KeyboardInterrupt:
-        raise Unavailable(f"interrupted; {output.program} volume ls shows what continues in the background") from None
+        raise Unavailable("interrupted; shoal volume ls shows what continues in the background") from None
 
 
 def _build_parser() -> Parser:
@@ -180,7 +180,7 @@ def _move_volumes(client: Client, args: argparse.Namespace) -> str:
     started = _post(client, "/move", TransferView, body)
     what = f"{', '.join(started.volumes)} from {started.source} to {started.target}"
     if args.dry_run or args.detach:
-        return f"would move {what}" if args.dry_run else f"moving {what}; {output.program} volume ls shows the progress"
+        return f"would move {what}" if args.dry_run else f"moving {what}; shoal volume ls shows the progress"
     _follow_transfer(client, started)
     if failure := start_failure(client, args.service, started):
         raise Unavailable(f"moved {what}, but {failure}")
@@ -199,7 +199,7 @@ def _run_failover(client: Client, args: argparse.Namespace) -> str:
 
     if args.dry_run:
         return plan()[0]
-    consent.confirm_if_typed(plan, args)
+    consent.plan_and_confirm(plan, args)
     started = _post(client, "/failover", TransferView, body)
     loss = text.describe_loss(started, time.time_ns())
     if args.detach:
@@ -239,7 +239,7 @@ def _adopt_volumes(client: Client, args: argparse.Namespace) -> str:
 
     if args.dry_run:
         return plan()[0]
-    consent.confirm_if_typed(plan, args)
+    consent.plan_and_confirm(plan, args)
     started = _post(client, "/adopt", TransferView, body)
     output.warn(started.warning)
     with _reporting_interruption(started, args.service, data_of(started)):
@@ -320,7 +320,7 @@ def _run_backup(client: Client, args: argparse.Namespace) -> str:
         output.warn(snapshots[0].warning)
         return f"made snapshot {snapshots[0].id} of {', '.join(snapshots[0].volumes)}"
     if args.detach:
-        return f"the backup has started; {output.program} volume ls shows the progress"
+        return "the backup has started; shoal volume ls shows the progress"
     backups = _own_runs(client, args, before)
     if errors := [f"the backup of {slot} failed: {backup.error}" for slot, backup in backups.items() if backup.error]:
         raise Unavailable(make_printable("; ".join(errors)))
@@ -354,17 +354,13 @@ def _own_runs(client: Client, args: argparse.Namespace, before: Mapping[str, Bac
 
 
 def _is_new_run(now: BackupView, before: BackupView | None) -> bool:
-    # Earlier releases do not say when a run began.
-    return before is None or now.running or now.started != before.started or (not now.started and now != before)
+    return before is None or now.running or now.started != before.started
 
 
 def _backups_by_slot(listing: SwarmVolumes) -> dict[str, BackupView]:
     backups: dict[str, BackupView] = {}
     for row in listing.volumes:
-        if row.backups:
-            backups |= row.backups
-        elif row.backup is not None:  # an earlier release has one status for all slots of a volume
-            backups |= dict.fromkeys(row.slots, row.backup)
+        backups |= row.backups or {}
     return backups
 
 
@@ -375,7 +371,7 @@ def _list_backups(client: Client, args: argparse.Namespace) -> str:
 
 def _restore_volumes(client: Client, args: argparse.Namespace) -> str:
     body = _backup_body(args)
-    if (args.replace or args.dry_run) and not consent.confirm_if_typed(lambda: _plan_restore(client, body), args):
+    if (args.replace or args.dry_run) and not consent.plan_and_confirm(lambda: _plan_restore(client, body), args):
         return consent.DRY_RUN
     try:
         with show_elapsed_time(f"restoring {args.name}"):
@@ -402,11 +398,7 @@ def _restore_volumes(client: Client, args: argparse.Namespace) -> str:
 def _plan_restore(client: Client, body: BackupBody) -> list[str]:
     """Also binds the request to the plan, so that a backup during the question does not change what is restored."""
     with show_elapsed_time("reading the repository"):
-        try:
-            plan = _post(client, "/restore-plan", RestorePlan, body)
-        except NotSupported:
-            snapshots = _post(client, "/snapshots", list[SnapshotView], body)
-            return text.plan_of_earlier_manager(body, snapshots, time.time_ns())
+        plan = _post(client, "/restore-plan", RestorePlan, body)
     body.snapshot, body.node = plan.snapshot.id, plan.node_id
     output.warn(plan.snapshot.warning, plan.warning)
     return text.restore_plan(body.name, plan, time.time_ns())
@@ -415,7 +407,7 @@ def _plan_restore(client: Client, body: BackupBody) -> list[str]:
 def _describe_interrupted_download(client: Client, body: BackupBody) -> str:
     """Hanging up cancels the download. But it may just have ended, so only the manager knows what is live."""
     if not body.replace:
-        return f"interrupted. No data was replaced; {output.program} volume ls lists a new volume if it was complete"
+        return "interrupted. No data was replaced; shoal volume ls lists a new volume if it was complete"
     poll = Poll(CANCELLING_S)
     with contextlib.suppress(ShoalError), client.timeout(CANCELLING_S * 5):  # as for a backup without a service
         while not poll.expired:
@@ -425,9 +417,9 @@ def _describe_interrupted_download(client: Client, body: BackupBody) -> str:
             poll.pause()
         return (
             f"interrupted, and the restore is cancelled: {body.name} keeps the data that it has. "
-            f"{output.program} timeline {body.name} lists the restores that have finished"
+            f"shoal timeline {body.name} lists the restores that have finished"
         )
     return (
         "interrupted. That cancels the restore, unless its download was complete. "
-        f"In that case, {output.program} volume ls lists the replaced data as VOLUME.old-TIME"
+        "In that case, shoal volume ls lists the replaced data as VOLUME.old-TIME"
     )

@@ -8,7 +8,7 @@ from api.client.client import Client
 from api.errors import NotFound
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from api.types.volumeviews import Images, SwarmVolumes, TransferView
-from cli.output import make_printable, program
+from cli.output import make_printable
 from cli.progress import show_elapsed_time
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
@@ -79,8 +79,6 @@ def _tasks_on_volumes(client: Client, service: ServiceView, transfer: TransferVi
         wanted = {task.slot for task in tasks if task.desired_state in ("ready", "running")}
         if len(wanted) >= replicas:
             tasks = [task for task in tasks if task.slot in wanted]
-    if not transfer.slots:  # a manager of an earlier release does not name them
-        return tasks
     return [task for task in tasks if f"{service.spec['Name']}.{task.slot}" in transfer.slots]
 
 
@@ -116,5 +114,5 @@ def _is_moving(client: Client, service: str, task: TaskView) -> bool:
 
 def _describe_stopped_task(service: str, task: TaskView) -> str:
     return make_printable(
-        f"{service}.{task.slot} does not run: {describe_task_reason(task)}. See {program} status {service}"
+        f"{service}.{task.slot} does not run: {describe_task_reason(task)}. See shoal status {service}"
     )

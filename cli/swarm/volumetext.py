@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from api.errors import NotFound
 from api.types.volumeviews import (
-    BackupBody,
     BackupView,
     CopyProgress,
     RestorePlan,
@@ -16,7 +14,6 @@ from api.types.volumeviews import (
     TransferView,
 )
 from base.text import human_size
-from cli import output
 from cli.output import format_table, format_time, make_printable
 from cli.swarm.common.times import format_age
 
@@ -116,22 +113,6 @@ def restore_plan(name: str, plan: RestorePlan, now: int) -> list[str]:
     return [*steps, *(f"create volume {volume}" for volume in plan.created)]
 
 
-def plan_of_earlier_manager(body: BackupBody, snapshots: Sequence[SnapshotView], now: int) -> list[str]:
-    """Such a manager cannot tell its choice. The client makes none, because only a manager knows which snapshots are
-    of the present data."""
-    named = [snapshot for snapshot in snapshots if body.snapshot and snapshot.id.startswith(body.snapshot[:8])]
-    if named:
-        steps = [f"restore {_describe_with_age(named[0], now)}"]
-        newer = snapshots[snapshots.index(named[0]) + 1 :]
-        steps += [f"pass over the newer {_describe_with_age(snapshot, now)}" for snapshot in newer]
-    elif body.snapshot or not snapshots:
-        raise NotFound(f"the repository has no such snapshot of {body.name}; see {output.program} volume backups")
-    else:
-        steps = ["restore one of these. The manager runs an earlier release, and cannot say which; --snapshot chooses:"]
-        steps += [f"  {_describe_with_age(snapshot, now)}" for snapshot in snapshots]
-    return [*steps, _describe_replacement(f"the volumes of {body.name}") if body.replace else "create new volumes"]
-
-
 def _describe_with_age(snapshot: SnapshotView, now: int) -> str:
     facts = [f"{format_age(snapshot.time, now)} old", f"{snapshot.name}: {', '.join(snapshot.volumes)}"]
     facts += [describe_owner(snapshot), "its backup failed" if snapshot.failed else ""]
@@ -149,14 +130,14 @@ def describe_passed_over(newer: Sequence[SnapshotView]) -> str:
 
 
 def any_data_is_kept() -> str:
-    return f"Any replaced data is kept; {output.program} volume ls lists it"
+    return "Any replaced data is kept; shoal volume ls lists it"
 
 
 def way_back(view: TransferView) -> str:
     """A manager of an earlier release does not name it."""
     return view.way_back or (
-        f"To return to replaced data, find its copy with {output.program} volume ls, and run: "
-        f"{output.program} volume adopt SERVICE NODE --copy COPY"
+        "To return to replaced data, find its copy with shoal volume ls, and run: "
+        "shoal volume adopt SERVICE NODE --copy COPY"
     )
 
 
@@ -168,7 +149,7 @@ def way_back_without_service(set_aside: Sequence[str]) -> str:
 
 def describe_interruption(view: TransferView, service: str, data: str) -> str:
     return (
-        f"interrupted, but the change goes on: {service} switches to {data}. {output.program} volume ls shows when "
+        f"interrupted, but the change goes on: {service} switches to {data}. shoal volume ls shows when "
         f"that is done\n{way_back(view)}"
     )
 

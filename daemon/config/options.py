@@ -142,7 +142,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "host-reserve",
         ("--host-reserve",),
-        "memory that containers leave to the host; 0 turns the reserve off (on new installations usually 400MB)",
+        "memory that containers leave to the host; 0 turns the reserve off (default: usually 400MB)",
     ),
     Option("image-gc", ("--image-gc",), "remove unused images of tasks and deployments (default true)", "switch"),
     Option("image-gc-max-age", ("--image-gc-max-age",), "how long such an image stays unused (default 168h)"),

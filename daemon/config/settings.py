@@ -213,7 +213,9 @@ def changed_field_names(one: Config, other: Config) -> list[str]:
 
 
 def _build_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="shoald", description="Container engine and swarm node.")
+    parser = argparse.ArgumentParser(
+        prog="shoald", description="Container engine and swarm node. For commands such as deploy and doctor, run shoal."
+    )
     parser.add_argument("-v", "--version", action="version", version=version.format_banner())
     parser.add_argument("--config-file", help=f"daemon configuration file (default {DEFAULT_CONFIG_FILE})")
     parser.add_argument("--validate", action="store_const", const=True, help="validate the configuration and exit")

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import contextlib
 import hashlib
 import re
 import threading
@@ -29,7 +28,7 @@ from api.client.client import Client
 from api.client.stackcli import FILE, has_compose, run_docker_stack, run_shoal
 from api.client.stackplan import dry_run, evaluate, format_plan
 from api.client.target import Target
-from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unavailable, Upstream
+from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable, Upstream
 from api.rules import confirmedplan, revisiondiff
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
@@ -179,9 +178,8 @@ class Stacks:
 
     async def _refuse_during_deployment(self, name: str, undone: str, advice: str = "") -> None:
         """The command would wait for the lock, and its user would not see why."""
-        with contextlib.suppress(NotSupported):  # managers of 0.2.0 have no locks
-            if lock := (await self._fetch_history(name)).lock:
-                raise Conflict(f"nothing was {undone}: {lock.holder} is deploying {name}. Try again afterwards{advice}")
+        if lock := (await self._fetch_history(name)).lock:
+            raise Conflict(f"nothing was {undone}: {lock.holder} is deploying {name}. Try again afterwards{advice}")
 
     async def remove(self, name: str, author: str, services: Sequence[str] | None = None) -> None:
         """Its volumes stay. An absent stack is no error. `services`: those that the user has seen; nothing is removed
@@ -191,7 +189,7 @@ class Stacks:
         query = "filters=" + quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}"]}))
         try:
             # The time limit is for a deployment that has begun just now.
-            await self._run_shoal(["rm", name, "--timeout=1"], author=author, plan=confirmed)
+            await self._run_shoal(["rm", name, "--timeout=1", "--yes"], author=author, plan=confirmed)
         except InvalidArgument:
             for kind in ("services", "secrets", "configs", "networks"):
                 if await self._api.call("GET", kind, list[object], query=query):

@@ -32,7 +32,6 @@ _EXPECTED = (
 
 
 def main(words: Sequence[str]) -> int:
-    output.program = "trial"
     args = _parse(words)
     # The report is also written if the terminal closes.
     for number in (signal.SIGTERM, signal.SIGHUP):

@@ -89,7 +89,7 @@ def remove(destination: str) -> str:
         if _has_data(host):
             if host.daemon.get("/info", SystemInfo).swarm.local_node_state != "inactive":
                 host.daemon.request("POST", "/swarm/leave", force=1)
-            host.run("shoal uninstall --purge", what="uninstall Shoal")
+            host.run("shoal uninstall --purge --yes", what="uninstall Shoal")
         before = host.run(f"cat {RECORD}/ufw", what="read the trial's record")
         now = host.attempt_script("ufw show added").stdout.decode()
         host.run("\n".join(plan_ufw_commands(before, now)), what="change the firewall")

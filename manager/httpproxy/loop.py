@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError
 from api.rules.httplabels import ACME, INTERNAL, SECRET, dns_secret, is_acme
-from api.types.httpproxy import CONFIG_ID, HttpAccessControl, HttpCertificate, HttpConfig
+from api.types.httpproxy import HttpCertificate, HttpConfig
 from base.clock import NS
 from manager.httpproxy import renewal, x509
-from manager.httpproxy.routes import config_of, routed_services
+from manager.httpproxy.routes import config_of
 from manager.httpproxy.settings import change_certificates, with_ca
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -62,7 +62,6 @@ class CertificateLoop:
     def _plan_jobs(self, batch: Batch) -> tuple[list[Job], int]:
         """Returns the jobs that are due, and the time of the next work."""
         view, times = batch.view, [batch.now + int(CHECK_S * NS)]
-        _record_access_control(batch)
         wanted, busy = renewal.tls_sources_by_host(view), {host for job in self._jobs for host in job.hosts}
         for certificate in view.all(HttpCertificate):
             unused = certificate.id not in wanted and certificate.id not in busy
@@ -120,16 +119,6 @@ class CertificateLoop:
             await change_certificates(self._store, job.hosts, record_failure)
         except ShoalError:
             await asyncio.sleep(CHECK_S)
-
-
-def _record_access_control(batch: Batch) -> None:
-    view = batch.view
-    present = view.get(HttpAccessControl, CONFIG_ID)
-    needed = any(labels.policy.controls_access for _, labels in routed_services(view))
-    if present is not None and not needed:
-        batch.delete(present)
-    elif needed and present is None:
-        batch.put(HttpAccessControl(id=CONFIG_ID))
 
 
 def _list_due_jobs(view: View, idle: Mapping[str, HttpCertificate], directory: str, now: int) -> list[Job]:

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.rules.taskerrors import WAITING_FOR_MEMBERS
-from api.rules.waits import cause_of_update, has_code
+from api.rules.waits import has_code
 from api.types import waits
 from api.types.objects import Eviction, Task, TaskState, UpdateStatus
 from api.types.waits import WaitCause
@@ -70,7 +70,7 @@ class MemberBudget:
             return status
         if self._holds_update:
             return replace(status, message=f"{WAITING_FOR_MEMBERS}: {self._reason}", wait=WaitCause(code=waits.MEMBERS))
-        if has_code(cause_of_update(status), waits.MEMBERS):
+        if has_code(status.wait, waits.MEMBERS):
             return updatestatus.without_wait(status)
         return status
 

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from api.rules.waits import cause_of_update, has_code
+from api.rules.waits import has_code
 from api.types import waits
 from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.readiness import PortCheck
@@ -234,7 +234,7 @@ def _is_untried(context: Context, slots: dict[str, Slot], status: UpdateStatus) 
 
 def _explain_wait(context: Context, status: UpdateStatus, dirty: Sequence[str]) -> UpdateStatus:
     """An update that keeps its old tasks has no pending task that could show the reason."""
-    cause = cause_of_update(status)
+    cause = status.wait
     if dirty and context.start_wait and status.state == updatestatus.UPDATING and not has_code(cause, waits.MEMBERS):
         return msgspec.structs.replace(status, message=context.start_wait, wait=context.start_cause)
     if has_code(cause, waits.SERVICE) and cause != context.start_cause:

@@ -9,7 +9,7 @@ import math
 from collections.abc import Sequence
 
 from api.rules.taskerrors import Failure, failure_of
-from api.rules.waits import cause_of_task, cause_of_update
+from api.rules.waits import cause_of_task
 from api.types.labels import SCHEDULE, VOLUMES
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.servicestatus import (
@@ -117,7 +117,7 @@ def _report_rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | 
         extra_watch_s=math.ceil(extra_watch_ns / NS),
         state=status.state,
         message=status.message,
-        wait=cause_of_update(status),
+        wait=status.wait,
         is_automatic_rollback=bool(status.failure),
         started_at=time_text(status.started_at),
         updated_tasks=_count_updated_slots(service, tasks),

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from api.rules import httplabels
 from api.types.objects import Service, TaskState
 from api.types.overview import Problem
-from api.types.usage import WAITS_S, ForwardedCounts, NodeUsage, ProxyUsage, RouteTraffic
+from api.types.usage import WAITS_S, NodeUsage, ProxyUsage, RouteTraffic
 from base.clock import NS
 from manager.controlapi.pendingreasons import format_duration
 from manager.spec.checks import service_problem
@@ -334,9 +334,7 @@ class FailingRequests:
         """A node's first report is only the base for the next one. That of a node without a proxy is empty, so the
         first responses of a new proxy count: they may be all that shows a route's long polls."""
         before = self._reports
-        self._reports = {
-            node: _traffic_by_route(view, usage.http_proxy or ProxyUsage()) for node, usage in usages.items()
-        }
+        self._reports = {node: _traffic_by_route(usage.http_proxy or ProxyUsage()) for node, usage in usages.items()}
         increases: dict[RouteKey, list[RouteTraffic]] = {key: [] for key in self._routes}
         for node_id in before.keys() & self._reports.keys():
             for key, report in self._reports[node_id].items():
@@ -369,23 +367,8 @@ def _site_names_of(service: Service) -> dict[str, str]:
     return httplabels.site_names(httplabels.routes(service.spec.labels))
 
 
-def _traffic_by_route(view: View, proxy: ProxyUsage) -> dict[RouteKey, RouteTraffic]:
-    by_route = {(route.service_id, route.route): route for route in proxy.routes or ()}
-    if proxy.routes is None:  # release 0.4.0 sums up a service's routes
-        for service_id, counts in proxy.services.items():
-            service = view.get(Service, service_id)
-            if service is not None and (sites := _site_names_of(service)):
-                # Its errors include the 503 of routes in maintenance.
-                errors = counts.errors if len(sites) == len(httplabels.routes(service.spec.labels)) else 0
-                requests, responses = proxy.forwarded.get(service_id, ForwardedCounts(0, 0))
-                # It tells no waits, so its requests fail only while there is no response at all.
-                by_route[service_id, min(sites)] = RouteTraffic(
-                    service_id=service_id,
-                    answered=responses - errors,
-                    errors=errors,
-                    abandoned={0: requests - responses},
-                )
-    return by_route
+def _traffic_by_route(proxy: ProxyUsage) -> dict[RouteKey, RouteTraffic]:
+    return {(route.service_id, route.route): route for route in proxy.routes or ()}
 
 
 def _traffic_increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraffic:

@@ -26,7 +26,7 @@ from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
 from manager import revisions
 from manager.labels.definitions import is_replicated
-from manager.migrations.datarecords import Migration
+from manager.migrations.store import Migrator
 from manager.site import contents, ingress
 from manager.site.successors import Successors
 from manager.startup.versions import routed_digest_of
@@ -65,9 +65,9 @@ def iter_restore_groups(old: View, new: View, successors: Successors, now: int) 
         yield [replace(config, constraints=successors.rewrite_constraints(config.constraints))]
     for location in old.all(DataLocation):
         yield [location]
-    migration = Migration(old)
+    migrator = Migrator(old, now)
     for stored in contents.restored_services(old):
-        service = replace(stored, data=migration.record(stored))
+        service = migrator.migrate_service(stored)
         # Apart from its service, the volumes' loop would drop a set, or make one that does not know the data.
         yield [_restore_service(old, new, service, successors, now), *_restore_volume_sets(old, new, service)]
     for certificate in old.all(HttpCertificate):

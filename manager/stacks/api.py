@@ -75,7 +75,7 @@ class StackApi:
             verdict=body.verdict,
         )
         number = int(await self._execute_on_leader(stack, operation))
-        # A leader of release 0.6.0 records nothing for a takeover.
+        # A rollback, a detached deployment and a very large one get no takeover.
         await self._leader.read_barrier()
         revisions = history.revisions_of_stack(self._store.view(), stack)
         has_takeover = any(revision.number == number and revision.pending is not None for revision in revisions)

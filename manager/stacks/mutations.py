@@ -9,8 +9,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from api.errors import Conflict
-from api.types.dataplan import DataRequest, DataService
+from api.types.dataplan import DataRequest
 from api.types.datarecords import DataRecord
+from api.types.levels import CLIENT_TOO_OLD
 from api.types.objects import Service
 from api.types.stacks import Result, StackLock, StackRevision
 from api.types.values import StackValues
@@ -78,7 +79,7 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     if lock.revision:
         return lock.revision  # a repeated request
     values = batch.view.get(StackValues, stack)
-    value_revisions.check_client(values, operation)
+    data = _require_current_client(values, operation)
     _validate_revision(operation, batch)
     revisions, present = history.revisions_of_stack(batch.view, stack), history.present_specs(batch.view, stack)
     number = revisions[-1].number + 1 if revisions else 1
@@ -92,7 +93,7 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
         number += 1
     planned = {spec.name: spec for spec in (*present, *operation.services) if spec.name not in operation.removed}
     revision = history.with_services(history.new_revision(stack, number, now, Result.RUNNING), list(planned.values()))
-    admission = _admit_revision(operation, batch)
+    admission = admit.begin(batch.view, stack, data)
     revision = replace(revision, declared=admission.declared, replaces=admission.plan.replaces)
     touched = {*(spec.name for spec in operation.services), *operation.removed}
     revision = replace(revision, planned=sorted(touched & {*planned, *(spec.name for spec in present)}))
@@ -122,6 +123,17 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     return number
 
 
+def _require_current_client(values: StackValues | None, operation: ops.BeginRevision) -> DataRequest:
+    """Clients up to 0.9.0 do not name their release, but an outdated one shows by what it leaves out. It would skip
+    the checks of data, or replace stored values with local ones.
+
+    Raises Conflict, because after an InvalidArgument such a client would deploy without a revision."""
+    ignores_values = values is not None and not operation.origin.has_stored_values
+    if operation.data is None or ignores_values or any(found.unstored is None for found in operation.uses.values()):
+        raise Conflict(f"nothing was deployed: {CLIENT_TOO_OLD}")
+    return operation.data
+
+
 def _validate_revision(operation: ops.BeginRevision, batch: Batch) -> None:
     """Raises InvalidArgument. An invalid spec in the history would stop a restore of the whole site."""
     for spec in operation.services:
@@ -145,17 +157,6 @@ def _find_undone_failures(operation: ops.BeginRevision, batch: Batch) -> list[Se
         and status.failure
         and service.spec.name not in touched
     ]
-
-
-def _admit_revision(operation: ops.BeginRevision, batch: Batch) -> admit.Admission:
-    """Raises Conflict as `admit.begin`."""
-    request = operation.data or DataRequest(
-        services=[DataService(spec=spec) for spec in operation.services],
-        leaving=operation.removed,
-        removed=operation.removed,
-        rollback_to=operation.rollback_to,
-    )
-    return admit.begin(batch.view, operation.stack, request, has_file=operation.data is not None)
 
 
 def _store_records(batch: Batch, admission: admit.Admission, undone: list[Service]) -> dict[str, DataRecord]:
@@ -239,6 +240,8 @@ def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRe
     if repeated.warnings is not None:
         kept = replace(kept, warnings=repeated.warnings)
         kept = replace(kept, origin=replace(kept.origin, writable_copies=repeated.origin.writable_copies))
+    if repeated.origin.committed_files and repeated.commit == kept.commit:
+        kept = replace(kept, origin=replace(kept.origin, committed_files=repeated.origin.committed_files))
     if repeated.variables is not None:
         kept = replace(kept, variables=repeated.variables)
     return replace(kept, uses=repeated.uses, builds=repeated.builds)

@@ -78,7 +78,13 @@ def limit_origin(origin: Origin) -> Origin:
         changed_values=limit_names(origin.changed_values),
         commit_time=min(max(origin.commit_time, 0), COMMIT_TIME_MAX),
         writable_copies=[name for name in origin.writable_copies[:NAMES_MAX] if len(name.encode()) <= NAME_BYTES_MAX],
+        committed_files=origin.committed_files if _fits(origin.committed_files) else {},
     )
+
+
+def _fits(files: Mapping[str, str]) -> bool:
+    """A part of them would pass for all."""
+    return len(files) <= FILES_MAX and all(len(text.encode()) <= NAME_BYTES_MAX for text in (*files, *files.values()))
 
 
 def limit_builds(builds: Mapping[str, dict[str, str]]) -> dict[str, dict[str, str]]:

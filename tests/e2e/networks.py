@@ -102,7 +102,7 @@ def backends(lab: Lab, host: str, container: str, service_vip: str) -> set[str]:
 
 
 def check(lab: Lab, host: str) -> dict[str, Any]:
-    """The response of `shoald debug network-check`."""
+    """The response of `shoal debug network-check`."""
     answer = cli(lab, host).http("POST", "/debug/network-check")
     assert answer.status == 200, answer.message
     return dict(answer.value)

@@ -86,7 +86,7 @@ def test_the_lab_command_partitions_and_heals_the_network() -> None:
 
 def test_the_dry_run_of_rebalancing_is_one_command() -> None:
     """As docs/reference/outages.md has it."""
-    assert ok("exec", "m1", "--", "shoald", "debug", "rebalance") == "[]\n"
+    assert ok("exec", "m1", "--", "shoal", "debug", "rebalance") == "[]\n"
 
 
 def round_trip_ms(source: str, target: str) -> float:

@@ -193,7 +193,7 @@ def test_a_container_and_a_service_beside_firewalld(vm: VirtualMachine) -> None:
     for disturbance in (RELOAD, "systemctl restart firewalld", "systemctl restart shoald"):
         vm.run(disturbance)
         check()
-    findings = json.loads(vm.ask("shoald doctor --json").stdout)
+    findings = json.loads(vm.ask("shoal doctor --json").stdout)
     assert [finding for finding in findings if finding["About"] == "firewall" and finding["Level"] == "fault"] == []
 
 
@@ -212,16 +212,16 @@ def test_containers_stop_before_the_network_and_return_after_a_reboot(vm: Virtua
 
 
 def test_uninstalling_removes_the_zone_and_the_scopes(vm: VirtualMachine) -> None:
-    vm.run("docker swarm leave --force; shoald uninstall --purge")
+    vm.run("docker swarm leave --force; shoal uninstall --purge --yes")
     assert "shoal" not in vm.run(f"{RELOAD}; firewall-cmd --get-zones; firewall-cmd --get-policies")
     until(lambda: not vm.run("systemctl list-units --no-legend 'shoal*.scope' 'docker-*.scope'"))
 
 
 def test_the_http_proxy_survives_a_restart_and_ends_with_uninstall(vm: VirtualMachine) -> None:
-    vm.run("systemctl reset-failed; shoald install; docker swarm init --advertise-addr 127.0.0.1")
+    vm.run("systemctl reset-failed; shoal install; docker swarm init --advertise-addr 127.0.0.1")
     labels = "-l shoal.http.host=shop.test -l shoal.http.port=80 -l shoal.http.tls=internal"
     vm.run(f"docker service create -q --name shop {labels} --stop-signal KILL busybox {' '.join(SERVE)}")
-    until(lambda: vm.ask("shoald http ca >/root/ca.pem").returncode == 0, timeout_s=300)
+    until(lambda: vm.ask("shoal http ca >/root/ca.pem").returncode == 0, timeout_s=300)
     fetch = "curl -fsS -m 30 --cacert /root/ca.pem --resolve shop.test:443:127.0.0.1 https://shop.test/hostname"
     listeners = "ss -Hltnp '( sport = :80 or sport = :443 )'"
     proxy = "pgrep -f '^[^ ]*haproxy .*/run/shoal'"
@@ -238,19 +238,19 @@ def test_the_http_proxy_survives_a_restart_and_ends_with_uninstall(vm: VirtualMa
     until(lambda: vm.ask(fetch.replace("shop.test", "new.test")).returncode == 0, timeout_s=300)
     assert (vm.run(fetch), vm.run(proxy)) == (task, pid), "the new daemon has adopted the process"
 
-    vm.run("shoald uninstall")  # the task still runs
+    vm.run("shoal uninstall")  # the task still runs
     assert (vm.ask(proxy).stdout, vm.run(listeners)) == (b"", "")
     assert vm.ask("test -e /run/shoal/http").returncode != 0, "it has the private keys"
 
-    vm.run("systemctl reset-failed; shoald install")
+    vm.run("systemctl reset-failed; shoal install")
     until(lambda: vm.ask(fetch).returncode == 0, timeout_s=300)
-    vm.run("docker swarm leave --force; shoald uninstall --purge")
+    vm.run("docker swarm leave --force; shoal uninstall --purge --yes")
     assert (vm.ask(proxy).stdout, vm.run(listeners)) == (b"", "")
 
 
 def test_shoal_replaces_docker_on_the_host(vm: VirtualMachine) -> None:
     vm.write("/etc/docker/daemon.json", json.dumps({"log-opts": {"max-size": "7m"}}))
-    vm.run("systemctl reset-failed; shoald install --replace-docker")
+    vm.run("systemctl reset-failed; shoal install --replace-docker")
     docker = "env -u DOCKER_HOST docker"
     options = "-d -m 64m --cpus 0.5 --pids-limit 20 -p 8082:80 --restart always --stop-signal KILL"
     container = vm.run(f"{docker} run {options} busybox sh -c 'echo said | tee /f; exec {' '.join(SERVE)}'")
@@ -277,7 +277,7 @@ def test_shoal_replaces_docker_on_the_host(vm: VirtualMachine) -> None:
     until(lambda: vm.api.inspect(container)["State"]["Running"])
     check()
 
-    vm.run("shoald uninstall --purge")
+    vm.run("shoal uninstall --purge --yes")
     left = "ls -d /var/lib/docker /etc/shoal/replace-docker /etc/systemd/system/docker.s* /sys/class/net/docker0"
     assert vm.ask(left).stdout == b""
     assert vm.ask("curl -s --unix-socket /run/docker.sock http://localhost/_ping").returncode != 0

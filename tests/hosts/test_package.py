@@ -63,7 +63,7 @@ def test_the_package_survives_the_upgrade_from_debian_12_to_13(package: Path, tm
 
 
 def test_a_clone_survives_the_upgrade_from_debian_12_to_13(tmp_path: Path) -> None:
-    check_upgrade(tmp_path, "cd /opt/shoal; script/bootstrap; .venv/bin/shoald install")
+    check_upgrade(tmp_path, "cd /opt/shoal; script/bootstrap; .venv/bin/shoal install")
 
 
 def check_upgrade(tmp_path: Path, install: str) -> None:

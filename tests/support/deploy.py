@@ -1,4 +1,4 @@
-"""Runs `shoald deploy` and `shoald run` as a user does, in a project's directory."""
+"""Runs `shoal deploy` and `shoald run` as a user does, in a project's directory."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import contextlib
 import json
 import shutil
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -14,8 +13,7 @@ from pathlib import Path
 from lab.paths import NEWER, newer
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
-
-SHOALD = str(Path(sys.executable).with_name("shoald"))
+from tests.support.laptop import SHOAL
 
 
 @contextlib.contextmanager
@@ -42,7 +40,7 @@ class Project:
         self.directory = directory / "project"
         self.environment = self.docker.environment
         self.environment["PATH"] = f"{newer('docker').parent}:{self.environment['PATH']}"
-        self.program = SHOALD
+        self.program = SHOAL
         self.prefix: list[str] = []
         """A command that runs `shoald`, such as `nsenter`."""
 

@@ -29,7 +29,7 @@ def inside(api: Api) -> list[str]:
 def doctor(api: Api, *more: str) -> tuple[int, dict[str, list[str]]]:
     """Its status, and what it says besides `ok`, by its subject."""
     began = time.monotonic()
-    command = [*inside(api), sys.executable, "-m", "daemon.main", "doctor", "--json", "-H", f"unix://{api.path}"]
+    command = [*inside(api), sys.executable, "-m", "cli", "doctor", "--json", "-H", f"unix://{api.path}"]
     done = subprocess.run(
         [*command, "--data-root", str(api.path.parent / "lib"), *more], capture_output=True, text=True
     )

@@ -86,7 +86,7 @@ def wait_served(
 
 
 def shoald(lab: Lab, *words: str, node: str = "m1") -> str:
-    done = lab.run(node, "shoald", *words)
+    done = lab.run(node, "shoal", *words)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -171,7 +171,7 @@ class Pebble:
             "--acme-ca-file",
             str(directory / "ca.pem"),
         )
-        """The options of `shoald http set`."""
+        """The options of `shoal http set`."""
 
     def resolve(self, host: str, node: str) -> None:
         """Pebble sends the challenges for `host` to `node`."""

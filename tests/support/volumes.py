@@ -34,7 +34,10 @@ def docker(lab: Lab, host: str, *words: str) -> str:
 
 
 def shoald(lab: Lab, host: str, *words: str) -> subprocess.CompletedProcess[str]:
-    argv = [sys.executable, "-m", "daemon.main", *words, "-H", f"unix://{lab.socket(host)}"]
+    """Confirms the commands that replace data."""
+    if words[0] == "volume" and {"adopt", "failover", "--replace"} & set(words):
+        words = (*words, "--yes")
+    argv = [sys.executable, "-m", "cli", *words, "-H", f"unix://{lab.socket(host)}"]
     return subprocess.run(argv, capture_output=True, text=True, cwd=ROOT, timeout=300, check=False)
 
 

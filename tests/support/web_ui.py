@@ -38,5 +38,5 @@ print(ask(f"stacks/shop/{sys.argv[2]}", body))
 
 def key_link(api: Api) -> str:
     """To the page that the daemon itself serves."""
-    command = [sys.executable, "-m", "daemon.main", "open", "--key", "-H", f"unix://{api.path}"]
+    command = [sys.executable, "-m", "cli", "open", "--key", "-H", f"unix://{api.path}"]
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()

@@ -13,8 +13,6 @@ class ClockSeen(msgspec.Struct, frozen=True):
     round_trip_s: float
 
 
-def compare_clocks(sent_ns: int, received_ns: int, theirs_ns: int) -> ClockSeen | None:
-    """Theirs was read between the two moments of ours. None: a manager of an older release does not report it."""
-    if not theirs_ns:
-        return None
+def compare_clocks(sent_ns: int, received_ns: int, theirs_ns: int) -> ClockSeen:
+    """Theirs was read between the two moments of ours."""
     return ClockSeen(((sent_ns + received_ns) / 2 - theirs_ns) / NS, (received_ns - sent_ns) / NS)

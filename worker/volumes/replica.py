@@ -9,8 +9,6 @@ In the initial pass, rsync and the prescans run at once (docs/design/volumes.md)
   path. Later changes of attributes or links change the ctime.
 - rsync or a prescan fails, or the pass is cancelled. Each side ends its programs and waits for them. Prescans cannot
   write to the tree, and an unfinished index is dropped. The target scans its copy before another pass.
-- One side runs release 0.5.0. As the source, it ignores `PassRequest.initial`, and its manifest lacks `initial`, so the
-  target runs an ordinary pass. As the target, it requests no initial pass. Checksums and indexes have the same format.
 """
 
 from __future__ import annotations
@@ -27,7 +25,6 @@ from functools import partial
 from pathlib import Path
 
 from api.errors import Conflict, Internal
-from api.types.levels import OLDEST_RELEASE
 from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
 from api.types.volumesets import Progress
 from base import faultpoint
@@ -164,8 +161,6 @@ class Replica:
         async with self._connect() as stream:
             await stream.send(request)
             manifest = self._check_manifest(await stream.receive(Manifest))
-            if not manifest.indexed:  # a leader of an old release may order such a copy
-                raise Conflict(f"the source's release is too old: install Shoal {OLDEST_RELEASE} there first")
             for stale in {entry.name for entry in self.directory.iterdir()} - {
                 volume.name for volume in manifest.volumes
             }:

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from api.errors import Conflict, Forbidden, NotFound, ShoalError
 from api.rpc.server import Subject
 from api.types.container import TASK_ID_LABEL
-from api.types.levels import OLDEST_RELEASE
 from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
 from base import faultpoint
@@ -49,8 +48,6 @@ class Source:
     async def serve_pass(self, stream: PeerStream, request: PassRequest, order: ServeOrder) -> None:
         if not permits_mode(order, request.mode):
             raise Forbidden(f"the leader has not allowed a {request.mode.value} copy")
-        if not request.indexed and request.mode is not Mode.DESCRIBE:  # a leader of an old release may order that
-            raise Conflict(f"the target's release is too old: install Shoal {OLDEST_RELEASE} there first")
         programs.require("rsync")
         if request.mode is Mode.FROZEN:
             await self._await_turn(order)

@@ -234,7 +234,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "stacks.Failure": Fields("NotDeployed", Reason=mask_error, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.Origin": Fields(
-        "Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues CommitTime WritableCopies"
+        "CommittedFiles Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues CommitTime WritableCopies"
     ),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "

@@ -13,7 +13,6 @@ from api.types.system import LogRotation, SelfTestResult, StalledPath
 def routes(
     stalled: Callable[[], list[StalledPath]],
     pending: Callable[[], list[str]],
-    rotation: LogRotation,
     run_test: Callable[[], Awaitable[SelfTestResult]],
 ) -> list[Route]:
     """`pending`: a sentence for each changed setting that is not in force."""
@@ -25,7 +24,7 @@ def routes(
         return reply(request, pending())
 
     async def log_rotation(request: web.Request) -> web.StreamResponse:
-        return reply(request, rotation)
+        return reply(request, LogRotation(unlimited_by_default=False))
 
     async def self_test(request: web.Request) -> web.StreamResponse:
         return reply(request, await run_test())

@@ -20,7 +20,7 @@ from api.server.routers.background import BackgroundTasks
 from api.server.routers.recovery import Losses
 from api.types.access import ACCESS_PORT, ClientView
 from api.types.site import SiteReport
-from api.types.system import LogRotation, SelfTestResult, StalledPath, SwarmInfo, SystemInfo
+from api.types.system import SelfTestResult, StalledPath, SwarmInfo, SystemInfo
 from api.wire.hosts import split_host
 from base.hostsocket import DEFAULT_HOST
 from cli.host.doctor import (
@@ -30,7 +30,6 @@ from cli.host.doctor import (
     hostfacts,
     kernel,
     labels,
-    logs,
     paths,
     recovery,
     selftest,
@@ -122,7 +121,6 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         asking = group.create_task(swarmfacts.read(client, about)) if about is not None else None
     lost = await client.get_optional("/debug/losses", Losses) if about is not None else None
     stalled = await client.get_optional("/debug/stalled-paths", list[StalledPath]) if about is not None else None
-    rotation = await client.get_optional("/debug/log-rotation", LogRotation) if about is not None else None
     tasks = await client.get_optional("/debug/background-tasks", BackgroundTasks) if about is not None else None
     pending = await client.get_optional("/debug/pending-settings", list[str]) if about is not None else None
     in_kernel = hostfacts.read_kernel()
@@ -147,7 +145,6 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *kernel.diagnose(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
         *(recovery.diagnose(lost) if lost is not None else ()),
         *paths.diagnose(stalled or ()),
-        *(logs.diagnose(rotation) if rotation is not None else ()),
         *host.diagnose(looking.result(), running=about is not None),
         *await asyncio.to_thread(updates.check, process, config.exec_root),
         *([await _self_test(client)] if about is not None else ()),

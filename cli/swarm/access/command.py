@@ -12,7 +12,7 @@ from typing import BinaryIO, Final
 
 from api.client.client import Client, segment
 from api.client.responses import decode
-from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
+from api.errors import InvalidArgument, ShoalError
 from api.rules.grants import check_grant, check_stacks, equals_root, is_foreign
 from api.types.access import (
     ADMIN,
@@ -194,10 +194,7 @@ def _first_grants(client: Client, stack: str, args: argparse.Namespace) -> list[
     check_stacks(stack)
     for grant in args.allow:
         check_grant(grant)
-    try:
-        needs = client.get(f"/swarm/stacks/{segment(stack)}/grants", StackNeeds)
-    except (NotFound, NotSupported):
-        raise NotSupported("this manager runs a release without --stack: upgrade all managers first") from None
+    needs = client.get(f"/swarm/stacks/{segment(stack)}/grants", StackNeeds)
     for name, withheld in sorted(needs.withheld.items()):
         if missing := [grant for grant in withheld if grant not in args.allow]:
             output.warn(
@@ -277,7 +274,7 @@ def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
     if roles.get(args.name) == ADMIN:
         output.note(
             f"{args.name} could read all secrets and join tokens, and issue certificates. "
-            f"{output.program} audit --user {args.name} lists what was done"
+            f"shoal audit --user {args.name} lists what was done"
         )
         if later := list_issued_since(views, args.name):
             output.warn(f"{args.name} may have issued these certificates, which stay valid: {', '.join(later)}")
@@ -285,5 +282,5 @@ def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
         output.note(f"the services and processes that {args.name} has started keep running")
         # No deployment replaces these, so they keep the old secrets after a rotation.
         if names := sorted(service.spec["Name"] for service in one_offs):
-            output.note(f"{output.program} run has started these, and docker service rm ends them: {', '.join(names)}")
+            output.note(f"shoal run has started these, and docker service rm ends them: {', '.join(names)}")
     return f"the certificate of {args.name} is revoked"

@@ -81,13 +81,34 @@ def list_missing(directory: Path, live: str, deployed: str) -> list[str]:
     if live_match is None or deployed_match is None or live_match[1] == deployed_match[1]:
         return []
     # In a shallow clone, a commit can be an ancestor without git knowing it.
-    if (_run(directory, "rev-parse", "--is-shallow-repository") or "").strip() != "false":
+    if is_shallow(directory):
         return []
     # A commit that was rebased or picked is still deployed, under another ID.
     commits = ("--cherry-pick", "--right-only", "--no-merges", f"{deployed_match[1]}...{live_match[1]}")
     return (
         _run(directory, "log", "--no-show-signature", "--abbrev=12", "--format=%h %s", *commits, "--") or ""
     ).splitlines()
+
+
+def is_shallow(directory: Path) -> bool:
+    return (_run(directory, "rev-parse", "--is-shallow-repository") or "").strip() == "true"
+
+
+def is_ancestor(directory: Path, earlier: str, later: str) -> bool:
+    """False also if git does not know. Uncommitted changes do not count."""
+    earlier_match, later_match = _COMMIT.fullmatch(earlier), _COMMIT.fullmatch(later)
+    if earlier_match is None or later_match is None:
+        return False
+    return _run(directory, "merge-base", "--is-ancestor", earlier_match[1], later_match[1]) is not None
+
+
+def identify_files(directory: Path, paths: Collection[str]) -> dict[str, str]:
+    """Returns the IDs of these files in the checkout's commit, by their paths in the repository. Empty unless the
+    commit has all of them."""
+    real = {os.path.realpath(path) for path in paths}
+    listed = _run(directory, "--literal-pathspecs", "ls-tree", "--full-name", "-z", "HEAD", "--", *sorted(real))
+    entries = [entry.partition("\t") for entry in (listed or "").split("\0") if entry]
+    return {name: head.split()[-1] for head, _, name in entries} if len(entries) == len(real) else {}
 
 
 def _run(directory: Path, *arguments: str) -> str | None:

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from api.client.client import Client, segment
-from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
+from api.errors import InvalidArgument, ShoalError
 from api.types.labels import STACK_LABEL
 from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
@@ -34,13 +34,8 @@ def name_of(client: Client, project: Project) -> str:
 
 
 def stores_values(client: Client, stack: str) -> bool:
-    """False also if a manager is too old to know. Raises Forbidden for a stack that the client may not use."""
-    try:
-        return call_with_retries(
-            lambda: client.get(f"/swarm/stacks/{segment(stack)}/revisions", StackHistory)
-        ).has_values
-    except (NotFound, NotSupported):
-        return False
+    """Raises Forbidden for a stack that the client may not use."""
+    return call_with_retries(lambda: client.get(f"/swarm/stacks/{segment(stack)}/revisions", StackHistory)).has_values
 
 
 def current_deployed_stack(client: Client) -> str:
@@ -57,9 +52,7 @@ def required_stack(client: Client) -> str:
     """For a command that was given no name. Raises InvalidArgument outside a project."""
     name = current_stack_name(client)
     if not name:
-        raise InvalidArgument(
-            f"name a stack, or run this in a directory with a Compose file. {output.program} ls lists the stacks"
-        )
+        raise InvalidArgument("name a stack, or run this in a directory with a Compose file. shoal ls lists the stacks")
     return name
 
 

@@ -9,7 +9,6 @@ from api.errors import Conflict, NotFound
 from api.types.labels import STACK_LABEL
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from base.clock import parse_time
-from cli import output
 from cli.parser import NODE, Parser, suggest_similar
 from cli.swarm.common import project
 from cli.swarm.common.connection import require_not_empty, service_path
@@ -71,5 +70,5 @@ def running_task(client: Client, args: argparse.Namespace) -> TaskView:
         where = f" in slot {args.slot}" if args.slot is not None else ""
         if node:
             where += f" on {args.node}"
-        raise Conflict(f"{service.spec['Name']} has no running task{where}: {output.program} status says why")
+        raise Conflict(f"{service.spec['Name']} has no running task{where}: shoal status says why")
     return min(tasks, key=lambda task: (task.status.state != "running", task.slot or 0))

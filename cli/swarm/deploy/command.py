@@ -156,7 +156,7 @@ def _mention_stacks_of_commit(client: Client, project: Project, name: str, own: 
             if any(revision.commit.rstrip("+") == commit for revision in history.revisions):
                 output.warn(
                     f"{name} is a new stack, but {other} has run this commit, and stores its values. If you mean that "
-                    f"stack, run {output.program} deploy {other}"
+                    f"stack, run shoal deploy {other}"
                 )
 
 
@@ -177,7 +177,7 @@ def _refuse_second_copy(client: Client, args: argparse.Namespace, config: Json) 
         if is_of_file and named:
             raise InvalidArgument(
                 f"nothing was deployed: {args.name} is a service of the file, but this would create a second copy of "
-                f"the stack {stack}. To deploy that service, run {output.program} deploy {stack} {named[0]}. To "
+                f"the stack {stack}. To deploy that service, run shoal deploy {stack} {named[0]}. To "
                 f"create a stack named {args.name}, set COMPOSE_PROJECT_NAME={args.name}"
             )
     if args.name in keys:

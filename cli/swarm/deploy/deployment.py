@@ -15,7 +15,7 @@ from api.rules import confirmedplan, pagestatus
 from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.takeover import VerdictOptions
-from cli import output
+from cli import consent, output
 from cli.swarm.deploy import questions
 from cli.swarm.deploy.apply import addresses, leaderverdict, leftstate, verdict
 from cli.swarm.deploy.apply.crashes import CrashWatch
@@ -62,20 +62,20 @@ class Deployment:
             return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest_plan(plan)}"
         if confirmed is not None:
             confirmedplan.require(confirmed, plan, self._name)
-        if not self._args.yes:
-            questions.confirm_losses(self.planner, self._name)
         self._executor.wait_for_jobs(changes)
         before = history_of(self._client, self._name)
         unsettled = [] if self.planner.rollback_to else find_unsettled(before, changes.changed_specs())
         earlier = list_earlier_specs(before, unsettled)
         site = SiteCheck(self._client, changes, unsettled, earlier)
         has_verdict = site.has_verdict and not self._args.detach and not self._args.allow_broken_addresses
-        asks = bool(self.planner.withdrawals) and not self._args.yes and questions.has_terminal()
+        is_confirmed = self._args.yes or confirmed is not None  # the web UI's user has confirmed this plan
         revision.http_ports = verdict.list_http_ports(before, changes.stack)
-        if has_verdict or asks:
+        if has_verdict or (not is_confirmed and questions.list_doubtful_addresses(self.planner, changes, before)):
             site.try_before(revision.http_ports)
-        if asks:
-            questions.confirm_withdrawals(self.planner, changes, site.working.values())
+        if not is_confirmed and (
+            losses := [*questions.list_losses(self.planner, changes, before, site.working.values())]
+        ):
+            consent.require(self._args, " ".join(losses), outcome="nothing was deployed")
         if has_verdict:
             revision.worked = {name: address.service for name, address in site.working.items()}
             revision.statuses = site.statuses
@@ -161,10 +161,10 @@ class Deployment:
         for line in addresses.format_report(rows):
             output.print_line(output.with_target(line))
         if self.planner.removed_safeguards and not self.planner.rollback_to:
-            # A script is not asked, and the end of its log is what people read.
+            # A commit or --yes may have confirmed it, and the end of a job's log is what people read.
             output.warn(f"this deployment has removed {', '.join(self.planner.removed_safeguards)}")
         if self._args.detach:
-            return f"{self._name} is submitted; {output.program} status {self._name} shows its rollout"
+            return f"{self._name} is submitted; shoal status {self._name} shows its rollout"
         if self.planner.rollback_to:
             return f"{self._name} is {'back' if changes.lines else 'already'} at revision {self.planner.rollback_to}"
         return f"{self._name} is deployed"

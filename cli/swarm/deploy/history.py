@@ -53,9 +53,9 @@ def main(words: Sequence[str]) -> str:
             raise InvalidArgument("name at most two revisions, and none with --clear")
         history = history_of(client, args.name)
         if not history.revisions and not history.present and history.lock is None and not history.has_values:
-            raise NotFound(f"stack {args.name} not found: {output.program} ls lists the names")
+            raise NotFound(f"stack {args.name} not found: shoal ls lists the names")
         if args.clear:
-            if not consent.confirm_if_typed(lambda: _plan_clearing(args.name, history), args):
+            if not consent.plan_and_confirm(lambda: _plan_clearing(args.name, history), args):
                 return consent.DRY_RUN
             return _clear_history(client, args.name)
     if not args.numbers:
@@ -116,7 +116,7 @@ def _format_table(stack: str, history: StackHistory) -> str:
     if history.lock is not None:
         output.note(f"{history.lock.holder} has been deploying {stack} since {output.format_time(history.lock.since)}")
     if not history.revisions:
-        return f"{stack} has no history yet: {output.program} deploy records it"
+        return f"{stack} has no history yet: shoal deploy records it"
     titles = ("REVISION", "TIME", "USER", "COMMIT", "RESULT", "CHANGED")
     return output.format_table([titles, *(_format_row(stack, revision) for revision in history.revisions)])
 

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from api.client.client import Client, segment
-from api.errors import Conflict, InvalidArgument, NotSupported, ShoalError
+from api.errors import Conflict, InvalidArgument, ShoalError
 from api.types.stacks import LOCK_S, LockBody, ResultBody, RevisionBody, RevisionNumber, StackHistory
 from cli import output
 from cli.swarm.common.polling import Poll
@@ -125,7 +125,6 @@ class Lock:
 @contextlib.contextmanager
 def hold_lock(client: Client, stack: str, *, timeout_s: float, dry_run: bool) -> Iterator[Lock]:
     """Within the block, SIGTERM acts like Ctrl-C, so that a cancelled CI job releases the lock."""
-    _require_release(client, stack)
     lock = Lock(client, stack)
     handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
@@ -135,17 +134,6 @@ def hold_lock(client: Client, stack: str, *, timeout_s: float, dry_run: bool) ->
     finally:
         lock.release()
         signal.signal(signal.SIGTERM, handler)
-
-
-def _require_release(client: Client, stack: str) -> None:
-    """Managers before release 0.4.0 lack this route, and cannot store where a service's data is."""
-    try:
-        call_with_retries(lambda: client.request("GET", "/swarm/volumes/locations", stack=stack))
-    except NotSupported:
-        raise NotSupported(
-            "nothing was changed: a manager runs a release before 0.4.0. Install 0.4.0 on all "
-            "nodes first, or use the client of their release"
-        ) from None
 
 
 def _describe_user() -> str:

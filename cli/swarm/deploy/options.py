@@ -21,7 +21,12 @@ def add_arguments(parser: Parser, *, can_detach: bool = True, is_nested: bool = 
     add("--dry-run", action="store_true", help="show the plan, but leave the stack unchanged")
     add("--show-values", action="store_true", help="also print the values of variables and arguments in the plan")
     add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
-    add("-y", "--yes", action="store_true", help="do not ask before an address, commit, file or protection goes")
+    add(
+        "-y",
+        "--yes",
+        action="store_true",
+        help="confirm the removal of an address, access rule, backup, file or commit",
+    )
     if can_detach:
         add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
     else:

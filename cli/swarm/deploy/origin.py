@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final
 
-from api.types.stacks import Origin, Result, RevisionView, StackHistory
+from api.types.stacks import Origin, Result, RevisionBody, RevisionView, StackHistory
 from cli import output
 from cli.swarm.common import git
 
@@ -56,10 +56,7 @@ def find_live(history: StackHistory) -> RevisionView | None:
 
 def list_lost_commits(directory: Path, history: StackHistory, commit: str, services: Collection[str]) -> list[str]:
     """Returns the live commits that these services lose if they get `commit`, as far as git knows them."""
-    live = find_live(history)
-    if live is None:
-        return []
-    running = sorted({live.commit_of(service) for service in services})
+    running = _list_running(history, services)
     return list(dict.fromkeys(line for other in running for line in git.list_missing(directory, other, commit)))
 
 
@@ -68,14 +65,38 @@ def find_commit_time(history: StackHistory, commit: str) -> int:
     return max((revision.origin.commit_time for revision in history.revisions if revision.commit == commit), default=0)
 
 
-def describe_newer_commits(history: StackHistory, time: int, services: Collection[str]) -> list[str]:
-    """Returns lines of the plan for a commit of that time. They need neither `git fetch` nor the commits' history."""
-    live = find_live(history)
-    if live is None or not time:
-        return []
-    running = sorted({live.commit_of(service) for service in services})
-    newer = [commit for commit in running if find_commit_time(history, commit) > time]
+def describe_newer_commits(
+    directory: Path, history: StackHistory, revision: RevisionBody, services: Collection[str]
+) -> list[str]:
+    """Returns lines of the plan. They need neither `git fetch` nor the commits' history."""
+    time = revision.origin.commit_time
+    newer = [commit for commit in _list_running(history, services) if find_commit_time(history, commit) > time > 0]
+    # The history counts more than a committer's clock.
+    newer = [commit for commit in newer if not git.is_ancestor(directory, commit, revision.commit)]
     return [f"the live commit {commit} is newer than this one" for commit in newer]
+
+
+def has_later_files(directory: Path, history: StackHistory, revision: RevisionBody, services: Collection[str]) -> bool:
+    """Whether a later commit has changed the Compose files that these services run. Then the team has decided on what
+    they no longer have, whereas an outdated clone or another project of the same name only lacks it."""
+    files = revision.origin.committed_files
+    origins = {earlier.commit: earlier.origin for earlier in history.revisions if earlier.origin.files}
+    running = {commit: origins.get(commit, Origin()) for commit in _list_running(history, services)}
+
+    def is_earlier(commit: str, origin: Origin) -> bool:
+        if origin.committed_files.keys() != files.keys() or origin.committed_files == files:
+            return False
+        if git.is_ancestor(directory, commit, revision.commit):
+            return True
+        return origin.commit_time < revision.origin.commit_time and git.is_shallow(directory)
+
+    return bool(files and running) and all(is_earlier(commit, origin) for commit, origin in running.items())
+
+
+def _list_running(history: StackHistory, services: Collection[str]) -> list[str]:
+    """Returns the commits that these services run."""
+    live = find_live(history)
+    return [] if live is None else sorted({live.commit_of(service) for service in services})
 
 
 def find_writable_copies(history: StackHistory) -> list[str]:

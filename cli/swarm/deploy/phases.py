@@ -40,7 +40,7 @@ from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.planner import Planner
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
-from cli.swarm.deploy.translate import anonymous, earlierdefaults, images, references
+from cli.swarm.deploy.translate import anonymous, deferred, images, references
 from cli.swarm.deploy.translate.builds import build_images
 from cli.swarm.deploy.translate.copies import copy_of
 from cli.swarm.deploy.translate.lookups import ImageLookups
@@ -156,8 +156,14 @@ class FilePhases:
         self._planner.lost_commits = origin.list_lost_commits(
             self._project.directory, history, self.revision.commit, updated
         )
-        self._planner.newer_commits = origin.describe_newer_commits(history, self.revision.origin.commit_time, updated)
+        self._planner.newer_commits = origin.describe_newer_commits(
+            self._project.directory, history, self.revision, updated
+        )
         changes = self._planner.plan(stack, current, removals.first, removals.last, orphans=orphans)
+        if self._planner.withdrawals or self._planner.removed_safeguards:
+            self._planner.has_later_files = origin.has_later_files(
+                self._project.directory, history, self.revision, updated
+            )
         if self._reader is None:
             self._mention_stored_values(history)
         return changes
@@ -182,6 +188,7 @@ class FilePhases:
         root = project.directory if self._reader is None else self._reader.checkout.root
         env_files = [] if self._reader is not None else [path for path in project.env_files() if path.exists()]
         revision.commit = git.describe(project.directory)
+        is_clean = bool(revision.commit) and not revision.commit.endswith("+")
         revision.origin = Origin(
             subject=git.subject(project.directory) if revision.commit else "",
             files=origin.name_files(project.compose_files(), root),
@@ -189,6 +196,7 @@ class FilePhases:
             has_stored_values=self._reader is not None,
             commit_time=git.commit_time(project.directory) if revision.commit else 0,
             writable_copies=writable_copies,
+            committed_files=git.identify_files(project.directory, project.compose_files()) if is_clean else {},
         )
         if self._promotion is not None:
             self._record_promotion(self._promotion)
@@ -251,16 +259,11 @@ class FilePhases:
             before = current.get(service.spec.name)
             if service.spec.name not in taken:
                 self._planner.standing_notes.append(images.pin(lookups, service, before, builds, pull=self._args.pull))
-            self._planner.standing_notes += earlierdefaults.file_modes(service, before)
-            earlierdefaults.selinux_options(service, before)
-            with earlierdefaults.container_labels(service, before):
-                self._planner.standing_notes += earlierdefaults.name_anonymous_volumes(
-                    lookups, service, before, last_specs
-                )
+            with deferred.container_labels(service, before):
+                self._planner.standing_notes += deferred.name_anonymous_volumes(lookups, service, before, last_specs)
                 is_fresh = self._args.pull or self._args.no_cache or self._args.no_build or service.builds_afresh
                 is_fresh = is_fresh or promotion is not None
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
-            assets.check_release(self._info.shoal_version, service.spec, before.spec if before else None)
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
         self._planner.notes += _fit_to_nodes(lookups, stack, current, self._info.swarm.node_id)

@@ -1,58 +1,111 @@
-"""What a person is asked between the plan and the first change. Each function raises Cancelled after a no."""
+"""What a deployment or a rollback takes away, and so needs confirmation. Pure.
+
+The deployment check notices none of these: a site works without its password, its backups or a colleague's commits.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from api.errors import Cancelled
-from cli import prompt
-from cli.swarm.deploy.apply.verdict import Address
+from api.rules import publishing
+from api.types.stacks import Result, RevisionView, StackHistory
+from api.types.swarm import ServiceSpec
+from cli.swarm.deploy.apply.verdict import Address, name_port
+from cli.swarm.deploy.checks.differences import uses_host_network
+from cli.swarm.deploy.origin import find_live
+from cli.swarm.deploy.plan import safeguards, withdrawals
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.planner import Planner
+from cli.swarm.deploy.plan.withdrawals import BACKED_UP, Withdrawal
 from cli.swarm.deploy.values.copies import format_names
 
 
-def has_terminal() -> bool:
-    """For the questions about addresses and known commits, which a script on a terminal gets too."""
-    return prompt.is_interactive() or prompt.is_typed_by_person()
+def list_doubtful_addresses(planner: Planner, changes: Changes, history: StackHistory) -> list[Withdrawal]:
+    """Those whose removal needs confirmation if they work. `--prune` has confirmed the services that it removes."""
+    if planner.rollback_to or _are_removals_committed(planner, history):
+        return []
+    kept_services = (gone for gone in planner.withdrawals if gone.service not in changes.removed_names)
+    return [gone for gone in kept_services if gone.what != BACKED_UP]
 
 
-def confirm_losses(planner: Planner, stack: str) -> None:
-    """The verdict notices none of these. A program that reads `conf.d/*` starts without one of its files, and a site
-    works without its password, its backups or a colleague's commits."""
-    statements = _describe_losses(planner, stack)
-    if statements and not prompt.is_typed_by_person():
-        statements = []
-    if (count := len(planner.lost_commits)) and has_terminal():
-        statements.append(f"This takes away {count} commit{'s' if count > 1 else ''} that {stack} runs now.")
-    _confirm(statements)
-
-
-def confirm_withdrawals(planner: Planner, changes: Changes, working: Collection[Address]) -> None:
-    """Two projects in directories of the same name are one stack, and a mistyped label removes a route. A service that
-    `--prune` removes needs no second consent."""
-    subjects = [
-        withdrawal.subject
-        for withdrawal in planner.withdrawals
-        if withdrawal.is_working(working) and withdrawal.service not in changes.removed_names
-    ]
-    if subjects:
-        _confirm([f"This takes away {', '.join(subjects)}, where {changes.stack.name} serves now."])
-
-
-def _describe_losses(planner: Planner, stack: str) -> list[str]:
-    statements = []
+def list_losses(
+    planner: Planner, changes: Changes, history: StackHistory, working: Collection[Address]
+) -> Iterator[str]:
+    """Yields a sentence for each. `working`: the stack's addresses that work now."""
+    stack = changes.stack.name
+    present = {name: service.spec for name, service in changes.current.items()}
+    updates = [(present[spec.name], spec) for spec in changes.changed_specs() if spec.name in present]
+    if ports := [port for before, after in updates for port in _list_opened_ports(before, after)]:
+        yield f"This opens {', '.join(ports)} to other machines."
+    if planner.lost_safeguards:
+        yield f"This takes away {', '.join(planner.lost_safeguards)}."
+    if planner.rollback_to:  # it has to be quick, and its purpose is to take the last version away
+        return
+    if planner.removed_safeguards and not _are_removals_committed(planner, history):
+        yield f"This takes away {', '.join(planner.removed_safeguards)}."
+    doubtful = list_doubtful_addresses(planner, changes, history)
+    if addresses := [gone.subject for gone in doubtful if gone.is_working(working)]:
+        yield f"This takes away {', '.join(addresses)}, where {stack} serves now."
     if files := sorted(set(planner.lost_files)):
-        statements.append(f"This takes away {format_names(files)}, which this clone lacks.")
+        yield f"This takes away {format_names(files)}, which this clone lacks."
     if files := sorted(set(planner.restricted_files)):
-        statements.append(f"This hides {format_names(files)} from programs that run as another user.")
-    if safeguards := planner.lost_safeguards or planner.removed_safeguards:
-        statements.append(f"This takes away {', '.join(safeguards)}.")
-    if planner.newer_commits and not planner.lost_commits:
-        statements.append(f"This replaces a newer commit that {stack} runs now, so git pull may be missing.")
-    return statements
+        yield f"This hides {format_names(files)} from programs that run as another user."
+    for before, after in updates:
+        if secrets := _list_swapped_secrets(history.revisions, before, after):
+            yield f"This takes away the secret {', '.join(secrets)}, which docker service update gave {after.name}."
+    if count := len(planner.lost_commits):
+        yield f"This takes away {count} commit{'s' if count > 1 else ''} that {stack} runs now."
+    elif planner.newer_commits:
+        yield f"This replaces a newer commit that {stack} runs now, so git pull may be missing."
 
 
-def _confirm(statements: list[str]) -> None:
-    if statements and not prompt.confirm(" ".join(statements)):
-        raise Cancelled("nothing was deployed")
+def _are_removals_committed(planner: Planner, history: StackHistory) -> bool:
+    """A commit can stand only for the removal of what a deployment has added, and not of what was added by hand."""
+    if not planner.has_later_files:
+        return False
+    present = {spec.name: spec for spec in history.present}
+    last = [revision for revision in history.revisions if revision.result is not Result.FOUND][-1:]
+    return any(_has_all_of(revision, present) for revision in (find_live(history), *last) if revision is not None)
+
+
+def _has_all_of(revision: RevisionView, present: Mapping[str, ServiceSpec]) -> bool:
+    """Whether the revision has every access rule, backup and address that its services have now."""
+    return not safeguards.list_lost_protections(
+        revision.services, present, with_other_passwords=False
+    ) and not withdrawals.find(present, revision.services, ())
+
+
+def _list_opened_ports(before: ServiceSpec, after: ServiceSpec) -> list[str]:
+    """The ports on a loopback address that stop being private. On the host's network, the program chooses that."""
+    private = [port for port, is_private in _map_ports(before).items() if is_private and not uses_host_network(before)]
+    now = _map_ports(after)
+    opened = [port for port in private if uses_host_network(after) or now.get(port) is False]
+    return [f"{port} of {after.name}" for port in opened]
+
+
+def _map_ports(spec: ServiceSpec) -> dict[str, bool]:
+    """By published port, whether only the node itself can connect."""
+    addresses = publishing.values_by_port(spec.labels)
+    return {
+        name_port(port.published_port, port.protocol): publishing.is_loopback(
+            addresses.get(port.published_port, "0.0.0.0")
+        )
+        for port in (spec.endpoint_spec.ports if spec.endpoint_spec is not None else [])
+    }
+
+
+def _list_swapped_secrets(revisions: Sequence[RevisionView], before: ServiceSpec, after: ServiceSpec) -> list[str]:
+    """The secrets that no deployment has given the service, and in whose place an earlier one would return. That one
+    may have been revoked."""
+    deployed = {
+        secret.secret_name
+        for revision in revisions
+        if revision.result is not Result.FOUND and before.name in revision.planned
+        for spec in revision.services
+        if spec.name == before.name
+        for secret in spec.task_template.container_spec.secrets
+    }
+    present, planned = (
+        {secret.secret_name for secret in spec.task_template.container_spec.secrets} for spec in (before, after)
+    )
+    return sorted(present - deployed - planned) if (planned - present) & deployed else []

@@ -104,12 +104,12 @@ def main(words: Sequence[str]) -> str:
                 raise InvalidArgument(
                     f"nothing was rolled back: revision {last.number} has only set "
                     f"{', '.join(last.origin.changed_values)}, which stays. To undo an earlier release, name a "
-                    f"revision of {output.program} history {args.name}"
+                    f"revision of shoal history {args.name}"
                 )
             if args.revision is None and last.result.is_good and undoes_nothing:
                 output.warn(
                     f"a rollback would undo nothing of revision {last.number}, and a second one goes no further. To "
-                    f"undo an earlier release, name a revision of {output.program} history {args.name}"
+                    f"undo an earlier release, name a revision of shoal history {args.name}"
                 )
             return deployment.carry_out(changes, RevisionBody(commit=target.commit, origin=source))
 

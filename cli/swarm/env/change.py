@@ -204,7 +204,7 @@ def _refuse_waiting_canary(changed: Sequence[ServiceSpec], history: StackHistory
     for spec in changed:
         if spec.name in waiting and not has_same_tasks(spec, present[spec.name]):
             raise InvalidArgument(
-                f"nothing was changed, because the canary of {spec.name} waits. First run {output.program} promote "
+                f"nothing was changed, because the canary of {spec.name} waits. First run shoal promote "
                 f"{spec.name}, or docker service rollback {spec.name}"
             )
 

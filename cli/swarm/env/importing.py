@@ -11,13 +11,13 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import Cancelled, InvalidArgument, NotSupported
+from api.errors import InvalidArgument, NotSupported
 from api.rules.values import FILE_BYTES_MAX, check_value
 from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
 from api.types.values import UNKNOWN_USES, Field, Layout, ServiceUses, Value, ValuesBody, ValuesView
-from cli import output, prompt
+from cli import consent, output
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project
 from cli.swarm.deploy.lock import history_of, hold_lock
@@ -149,10 +149,12 @@ class _Import:
             for value in self._values
             if self._before.is_env_file(value.file) and self._before.data_of(value.key) is None
         ]
-        if not added or self._args.yes or not prompt.is_typed_by_person():
-            return
-        if not prompt.confirm(f"This adds {', '.join(added)}, for the next deployment of {self._stack}."):
-            raise Cancelled("nothing was stored. To store only one file, run shoal env import FILE")
+        if added:
+            statement = (
+                f"This adds {', '.join(added)}, for the next deployment of {self._stack}. To store only one file, run "
+                "shoal env import FILE."
+            )
+            consent.require(self._args, statement, outcome="nothing was stored")
 
     def _name_of(self, checkout: Checkout, path: Path) -> str:
         file = checkout.name_of(path)
@@ -187,8 +189,6 @@ class _Import:
             is_wanted = self._is_wanted(checkout, path)
             if is_wanted and (path.exists() or self._before.data_of((file, "")) is None):
                 is_for_directory = path in self._named and checkout.is_mounted(path.parent, config)
-                # A new value for a stored secret only replaces it. Anything more would shut out clients of 0.7.0.
-                is_for_directory = is_for_directory and not self._has_new_value(path, file)
                 self._add_file(path, file, overrides=is_for_directory or not checkout.find_private([path]))
         stored = self._stored().project_variables()
         secrets = {} if self._args.paths else config.get("secrets", {})
@@ -201,11 +201,6 @@ class _Import:
                     self._add(replace(value, data=data))
                 elif stored[name].encode() != data:
                     self._kept.append(value.key)
-
-    def _has_new_value(self, path: Path, file: str) -> bool:
-        _require_file(path)
-        with path.open("rb") as content:
-            return self._before.data_of((file, "")) not in (None, content.read(FILE_BYTES_MAX + 1))
 
     def _add_mounted_file(self, checkout: Checkout, config: Mapping[str, Any], path: Path) -> None:
         if not checkout.is_mounted(path, config):

@@ -22,7 +22,6 @@ def move_file(client: Client, args: argparse.Namespace) -> str:
         view = requests.read_names(client, stack).view
         check_move(view, move, view.certificate)
         if args.dry_run:
-            requests.check_release(client, ValuesBody(move=move))
             return f"dry run: this would rename {move.old} to {move.new}"
         requests.write(client, stack, lock, ValuesBody(move=move))
     return f"renamed {move.old} to {move.new} in the values of {stack}. No service was changed"

@@ -135,11 +135,11 @@ def clear_values(client: Client, args: argparse.Namespace) -> str:
         count = sum(value.data is not None for value in stored.latest.values())
         plan = [
             f"delete the stored values of {stack} ({count}), and their earlier versions. This may be their only copy: "
-            f"{output.program} env export DIRECTORY saves them",
+            f"shoal env export DIRECTORY saves them",
             f"let each deployment of {stack} read its local files again",
         ]
         if not confirm(plan, args):
             return "dry run: nothing was deleted"
         requests.clear(client, stack, lock)
-    way_back = f"There is no way back, except from an export or from local files: {output.program} env import"
+    way_back = "There is no way back, except from an export or from local files: shoal env import"
     return conclude(f"{stack} stores no values any more", way_back)

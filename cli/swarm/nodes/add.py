@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from api.client.client import Client
 from api.client.target import resolve
-from api.errors import Conflict, InvalidArgument, NotFound, NotInSwarm, NotSupported, ShoalError, Unavailable
+from api.errors import Conflict, InvalidArgument, NotInSwarm, NotSupported, ShoalError, Unavailable
 from api.rules import pools
 from api.rules.iptables import WEB_PORTS, accept_command
 from api.types.access import ACCESS_PORT, ClientView
@@ -37,7 +37,7 @@ from cli.swarm.nodes.state import FIREWALL, RESTORE, address_of, is_healthy, is_
 CLOCK_S: Final = 30
 CONNECT_S: Final = 3.0
 JOINING_S: Final = 90
-_DOCTOR: Final = "if command -v shoal >/dev/null; then exec shoal doctor; else exec shoald doctor; fi"
+_DOCTOR: Final = "exec shoal doctor"
 
 
 def add(args: argparse.Namespace) -> str:
@@ -74,14 +74,6 @@ def _fetch_swarm_info(client: Client) -> SwarmInfo:
     return client.get("/info", SystemInfo).swarm
 
 
-def _wireguard_of(client: Client) -> WireGuardStatus | None:
-    """None for release 0.2.0."""
-    try:
-        return wireguard.status_of(client)
-    except (NotFound, NotSupported):
-        return None
-
-
 def address_pools(wanted: Sequence[str], existing: SwarmView | None) -> list[str]:
     """Raises InvalidArgument. An existing swarm accepts its own pools, so that a command can be repeated."""
     try:
@@ -104,7 +96,7 @@ def summarize_doctor(printed: str) -> list[str]:
     lines = [line for line in printed.splitlines() if not line.startswith("ok ")]
     shown = [line for line in lines if line.split()[:2] != ["warning", "volumes:"]]
     if hidden := len(lines) - len(shown):
-        shown.append(f"warning  volumes: {output.program} status --all shows {hidden} more about the swarm's data")
+        shown.append(f"warning  volumes: shoal status --all shows {hidden} more about the swarm's data")
     return shown
 
 
@@ -127,7 +119,7 @@ class _Addition:
         self._nodes = client.get("/nodes", list[NodeView]) if client is not None else []
         manager = next((address_of(member) for member in self._nodes if is_manager(member)), "")
         self.facts = facts.parse(host.run(facts.SCRIPT, SOCKET, manager, what="check the host"))
-        self._wireguard = (client and _wireguard_of(client)) or WireGuardStatus()
+        self._wireguard = WireGuardStatus() if client is None else wireguard.status_of(client)
         self._encrypts = not args.no_wireguard if client is None else self._wireguard.state in ("on", "turning on")
         self._change = WireGuardChange(enabled=True, subnet=args.wireguard_subnet, port=args.wireguard_port)
         tunnel.check_choice(self._change, self._wireguard, is_new=client is None and self._encrypts)
@@ -399,8 +391,6 @@ class _Addition:
             find_fault = tunnel.find_fault if self._joined_paused else tunnel.find_lasting_fault
             if fault := find_fault(self._client, self._node_id, self._args.timeout):
                 raise self._without_tunnel(fault)
-        elif _wireguard_of(self._manager) is None:
-            output.warn("this release has no WireGuard. After shoal node upgrade, run shoal wireguard on")
         else:
             wireguard.apply_change(self._manager, self._change)
 

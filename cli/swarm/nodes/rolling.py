@@ -39,7 +39,7 @@ def upgrade(args: argparse.Namespace) -> str:
         return f"upgrade {name_of(node)} from {version} to {package}. {_SETUP}"
 
     asked: set[Manager] = set()
-    return _run_node_by_node(args, plan, lambda turn: turn.upgrade(asked), "upgraded")
+    return _run_node_by_node(args, plan, lambda turn: turn.upgrade(asked), "upgraded", has_package=bool(args.package))
 
 
 def reboot(args: argparse.Namespace) -> str:
@@ -70,9 +70,15 @@ def reboot(args: argparse.Namespace) -> str:
 
 
 def _run_node_by_node(
-    args: argparse.Namespace, plan: Callable[[State, NodeView], str], act: Callable[[_Turn], bool], done: str
+    args: argparse.Namespace,
+    plan: Callable[[State, NodeView], str],
+    act: Callable[[_Turn], bool],
+    done: str,
+    *,
+    has_package: bool = False,
 ) -> str:
-    with connect(args, changes=True) as client:
+    # A package is the way up from any release.
+    with connect(args, changes=True, accepts_any_release=has_package) as client:
         state = call_with_retries(lambda: swarm.read(client))
         nodes = state.order_workers_first(args.nodes)
         for node in nodes:

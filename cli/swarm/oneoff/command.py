@@ -152,7 +152,7 @@ def _run_one_off_command(client: Client, args: argparse.Namespace) -> int:
 
 def _print_next_steps(args: argparse.Namespace, name: str) -> None:
     target = ["--context", args.context] if args.context else ["-H", args.host] if args.host else []
-    for line in unattended.list_next_steps(output.program, target, name):
+    for line in unattended.list_next_steps(target, name):
         output.note(line)
 
 

@@ -6,9 +6,9 @@ import shlex
 from collections.abc import Sequence
 
 
-def list_next_steps(program: str, target: Sequence[str], service: str) -> list[str]:
+def list_next_steps(target: Sequence[str], service: str) -> list[str]:
     """`target`: the options that have chosen the swarm, which both programs take."""
-    shoal, docker = shlex.join([program, *target]), shlex.join(["docker", *target])
+    shoal, docker = shlex.join(["shoal", *target]), shlex.join(["docker", *target])
     return [
         f"follow its output:    {shoal} logs -f {service}",
         f"get its exit status:  {shoal} ps {service}    (complete means 0)",

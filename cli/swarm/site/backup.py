@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import sys
 import time
 from typing import Final
 
@@ -19,7 +18,7 @@ from api.types.site import (
     SiteSnapshotView,
     SiteSource,
 )
-from cli import output
+from cli import consent, output
 from cli.consent import conclude, confirm
 from cli.progress import show_elapsed_time
 from cli.swarm.common.polling import Poll
@@ -45,7 +44,7 @@ def show_status(client: Client, args: argparse.Namespace) -> str:
         return output.as_json(report)
     warn_about(report)
     if not report.repository:
-        return f"the site has no backup; {output.program} site set turns it on"
+        return "the site has no backup; shoal site set turns it on"
     checked = f"{format_age(report.checked, now)} ago" if report.checked else "none"
     rows = [
         ("Repository:", report.repository),
@@ -89,13 +88,7 @@ def _confirm_key(args: argparse.Namespace) -> None:
         f"Keep copies of {args.key_file} and of the credentials outside the swarm, for example in a password manager. "
         "Shoal never shows them again, and without them nobody can restore the site."
     )
-    if args.yes:
-        return
-    if not sys.stdin.isatty():
-        raise InvalidArgument("the swarm was not changed: store the key, and run the command again with --yes")
-    output.write(sys.stderr, "Have you stored both? [y/N] ")
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise Cancelled("the swarm was not changed")
+    consent.require(args, outcome="the swarm was not changed", question="Have you stored both?")
 
 
 def turn_off(client: Client, args: argparse.Namespace) -> str:
@@ -117,10 +110,10 @@ def _await_backup(client: Client, timeout_s: float) -> str:
                 output.note(output.make_printable(f"the backup waits: {report.waiting}"))
             lock = report.waiting
             if poll.expired:
-                reason = f"It waits: {lock}" if lock else f"It may wait for backups in {output.program} volume ls"
+                reason = f"It waits: {lock}" if lock else "It may wait for backups in shoal volume ls"
                 raise Unavailable(
                     f"the backup has not ended after {timeout_s:g} s, and continues in the background. {reason}. "
-                    f"{output.program} site shows its result"
+                    f"shoal site shows its result"
                 )
             poll.pause()
     if not report.repository:

@@ -170,4 +170,4 @@ def _explain_service(report: ServiceReport) -> str:
     reasons = [f"{problem.what}: {problem.why}" for problem in report.problems if problem.key.startswith("crash-loop/")]
     reasons += [task.reason for task in report.waiting]
     reason = reasons[0] if reasons else "its tasks have not started"
-    return f"{reason}. See {output.program} status {report.name}"
+    return f"{reason}. See shoal status {report.name}"

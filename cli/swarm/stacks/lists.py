@@ -65,7 +65,7 @@ def list_stacks(words: Sequence[str]) -> str:
     if args.json:
         return output.as_json(list(rows.values()))
     if not rows:
-        return f"the swarm has no stacks: {output.program} deploy creates one"
+        return "the swarm has no stacks: shoal deploy creates one"
     cells = [
         (row.name, str(row.services), f"{row.running_tasks}/{row.desired_tasks}", " ".join(row.urls))
         for row in rows.values()

@@ -70,9 +70,9 @@ def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
     deletes_values = history.has_values and args.volumes and not kept
     volumes = own if args.volumes else []
     if not objects and not volumes and not deletes_values:
-        hint = "--volumes removes the volumes that it has left" if own else f"{output.program} ls lists the names"
+        hint = "--volumes removes the volumes that it has left" if own else "shoal ls lists the names"
         if history.has_values and not own:
-            hint = f"{output.program} env clear --stack {name} removes the values that it has left"
+            hint = f"shoal env clear --stack {name} removes the values that it has left"
         raise NotFound(f"stack {name} not found: {hint}")
     _require_confirmed(client, name)
     _check_removable(client, name, services)
@@ -86,8 +86,8 @@ def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
     if deletes_values:
         plan.append(f"delete the stored values of {name}, of which the swarm has no other copy")
     elif history.has_values and args.volumes:
-        plan.append(f"keep the stored values, because a volume stays; {output.program} env clear removes them")
-    if not consent.confirm(plan, args, scripts_need_yes=bool(volumes or deletes_values)):
+        plan.append("keep the stored values, because a volume stays; shoal env clear removes them")
+    if not consent.confirm(plan, args):
         return "dry run: nothing was removed"
     lock.confirm()
     left = _remove_all(client, name, objects, volumes, args.timeout)
@@ -104,17 +104,17 @@ def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
         call_with_retries(lambda: client.request("DELETE", f"{stack_path(name)}/revisions"))
     elif own or history.has_values:
         staying = " and ".join(filter(None, ["volumes" if own else "", "stored values" if history.has_values else ""]))
-        result += f". Its {staying} stay: {output.program} rm {name} --volumes removes them"
-    way_back = f"To return, deploy it from its files, with those of its secrets: {output.program} deploy {name}"
+        result += f". Its {staying} stay: shoal rm {name} --volumes removes them"
+    way_back = f"To return, deploy it from its files, with those of its secrets: shoal deploy {name}"
     if volumes or deletes_values:
         way_back = "There is no way back to the deleted data, except from a backup or an export"
         if any(_other_copies(own, listing.volumes)):
             way_back = (
-                f"Standby or old copies of its data stay on the nodes: {output.program} volume ls lists them, and "
-                f"{output.program} volume rm deletes them"
+                "Standby or old copies of its data stay on the nodes: shoal volume ls lists them, and "
+                "shoal volume rm deletes them"
             )
     elif history.has_values:
-        way_back = f"To return, deploy it from its files: {output.program} deploy {name}"
+        way_back = f"To return, deploy it from its files: shoal deploy {name}"
     return consent.conclude(result, way_back)
 
 
@@ -187,7 +187,7 @@ def _external_volumes(history: StackHistory) -> set[str]:
 
 def _other_copies(own: Sequence[SwarmVolume], rows: Sequence[SwarmVolume]) -> Iterator[str]:
     """Lines of the plan. Such copies are the last resort after a mistake, so the user removes them separately."""
-    hint = f"{output.program} volume rm removes it"
+    hint = "shoal volume rm removes it"
     for volume in own:
         if volume.standby is not None and volume.standby.time:
             yield f"keep the standby copy of {volume.name} on {volume.standby.node}, as {volume.name}.standby-…; {hint}"
@@ -282,7 +282,7 @@ def remove_volumes(client: Client, args: argparse.Namespace) -> str:
     for name in args.names:
         if not any(row.name == name for row in rows):
             where = f" on node {args.node}" if args.node else ""
-            raise NotFound(f"volume {name} not found{where}: {output.program} volume ls lists the volumes")
+            raise NotFound(f"volume {name} not found{where}: shoal volume ls lists the volumes")
     for row in rows:
         if _services_using(row):
             raise Conflict(

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, OutOfSequence
+from api.errors import Conflict, InvalidArgument, OutOfSequence
 from api.rules.rollout.templates import is_same_template
 from api.types.dataplan import DataRequest, RefusalCode
 from api.types.labels import CANARY, SCHEDULE, STACK_LABEL
@@ -32,7 +32,7 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import service_named, services_named, tasks_of
 from cli.swarm.deploy.apply.handover import nodes_that_report
-from cli.swarm.deploy.apply.progress import ProgressReader, read_state
+from cli.swarm.deploy.apply.progress import read_progress, read_state
 from cli.swarm.deploy.apply.rollout import UNSCHEDULABLE_S
 from cli.swarm.deploy.model import ONE_OFF
 from cli.swarm.deploy.plan import dataplan
@@ -94,10 +94,7 @@ def _check_data(
         allow_empty=args.allow_empty_volumes,
         allow_empty_volumes=args.empty_volumes,
     )
-    try:
-        plan = dataplan.request_plan(client, stack, request)
-    except (NotFound, NotSupported):  # a manager before 0.5.0; one of 0.5.0 ignores the counts
-        return []
+    plan = dataplan.request_plan(client, stack, request)
     output.warn(*(text for text in plan.warnings if text not in plan.standing))
     if not plan.refusals:
         return plan.adoptions
@@ -148,7 +145,7 @@ def _refuse_waiting_canary(client: Client, service: ServiceView) -> None:
     (report,) = client.get("/swarm/status", list[ServiceReport], service=service.id)
     if report.canary is not None and report.canary.waiting:
         raise InvalidArgument(
-            f"nothing was restarted, because the canary of {report.name} waits. First run {output.program} promote "
+            f"nothing was restarted, because the canary of {report.name} waits. First run shoal promote "
             f"{report.name}, or docker service rollback {report.name}"
         )
 
@@ -221,16 +218,15 @@ def _update_service(client: Client, service_id: str, change: Callable[[Spec], Sp
 def _wait_for_updates(client: Client, sent: Mapping[str, _Sent], args: argparse.Namespace, verb: str) -> str:
     """Raises InvalidArgument with the reason of each service that has failed, or is not ready in time."""
     if args.detach:
-        return f"submitted; {output.program} status shows the progress"
+        return "submitted; shoal status shows the progress"
     poll, width = Poll(args.timeout), max(map(len, sent))
     states = dict.fromkeys(sent, Progress(phase=Phase.WORKING, text=""))
-    reader = ProgressReader(client)
     since = dict.fromkeys(sent, 0.0)
     with Display(sys.stdout) as display:
         while True:
             waiting, failed = [], []
             for name, update in sent.items():
-                state = call_with_retries(partial(_read_progress, client, reader, update))
+                state = call_with_retries(partial(_read_progress, client, update))
                 watch_s = state.extra_watch_s
                 now = poll.elapsed_s
                 poll.extend(watch_s)
@@ -256,13 +252,13 @@ def _wait_for_updates(client: Client, sent: Mapping[str, _Sent], args: argparse.
     return f"{verb} {', '.join(sent)}"
 
 
-def _read_progress(client: Client, reader: ProgressReader, update: _Sent) -> Progress:
+def _read_progress(client: Client, update: _Sent) -> Progress:
     view = client.get(service_path(update.id), ServiceView)
     stored = view.spec
     # A count holds whatever tasks a deployment brings meanwhile. A restart is over once another spec has replaced it.
     template = update.spec["TaskTemplate"] if update.replaces_tasks else stored["TaskTemplate"]
     change = ProgressRequest(template=template, old_tasks=sorted(update.old_tasks), sent=update.replaces_tasks)
-    state = reader.read(update.id, change)
+    state = read_progress(client, update.id, change)
     if update.replaces_tasks:
         is_superseded = not is_same_template(template, stored["TaskTemplate"]) and state.phase is not Phase.ROLLING_BACK
     else:
@@ -301,4 +297,4 @@ def _monitor_s(update: _Sent) -> float:
 def _format_reason(name: str, state: Progress) -> str:
     error = state.task.status.err if state.task is not None else ""
     reason = f" ({error})" if error and error not in state.text else ""
-    return f"  {name}: {state.text}{reason}. See {output.program} logs {name}"
+    return f"  {name}: {state.text}{reason}. See shoal logs {name}"

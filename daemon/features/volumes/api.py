@@ -146,7 +146,7 @@ class VolumeApi:
         filled, _ = await self._fetch_inventories(view, list(volumes), Query(subdirectories=subdirectories[:PATHS_MAX]))
         # A node that has responded only to the first request must not pass for one with empty subdirectories.
         result = result._replace(silent={*result.silent, *(volumes.keys() - filled.keys())})
-        return survey.with_subdirectories(result, subdirectories, survey.directory_rows(view, filled))
+        return survey.with_subdirectories(result, survey.directory_rows(view, filled))
 
     async def _fetch_inventories(
         self, view: View, node_ids: Sequence[str], query: Query

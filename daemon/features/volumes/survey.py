@@ -60,9 +60,6 @@ def build_survey(
     return Survey([*rows, *directory_rows(view, directories or {})], silent)
 
 
-def with_subdirectories(survey: Survey, requested: Sequence[str], rows: Sequence[SwarmVolume]) -> Survey:
-    """Add the subdirectories that have files. A node of release 0.5.0 responds with its volumes instead."""
-    filled = [row for row in rows if "/" in row.name]
-    unsearched_volumes = {row.name for row in rows if "/" not in row.name}
-    unknown = {name for name in requested if name.partition("/")[0] in unsearched_volumes}
-    return survey._replace(copies=[*survey.copies, *filled], unknown=unknown)
+def with_subdirectories(survey: Survey, rows: Sequence[SwarmVolume]) -> Survey:
+    """Add the subdirectories that have files."""
+    return survey._replace(copies=[*survey.copies, *rows])

@@ -18,10 +18,5 @@ async function fetchRefusals(spec, count) {
   if (count <= (spec.Mode.Replicated.Replicas ?? 1) || !spec.TaskTemplate.ContainerSpec?.Mounts?.length) return [];
   // The route needs a stack, but the counts may be those of any services.
   const stack = spec.Labels?.["com.docker.stack.namespace"] || spec.Name;
-  try {
-    return (await change(`swarm/stacks/${encodeURIComponent(stack)}/data-plan`, {}, { Counts: { [spec.Name]: count } })).Refusals ?? [];
-  } catch (error) {
-    if ([404, 501].includes(error.status)) return []; // a manager before 0.5.0
-    throw error;
-  }
+  return (await change(`swarm/stacks/${encodeURIComponent(stack)}/data-plan`, {}, { Counts: { [spec.Name]: count } })).Refusals ?? [];
 }

@@ -44,15 +44,8 @@ class Admission(NamedTuple):
     """As `StackRevision.declared`."""
 
 
-def admit(
-    view: View, survey: Survey, stack: str, request: DataRequest, this_node: str = "", *, has_file: bool = True
-) -> Admission:
-    """Raises InvalidArgument for a wrong constraint.
-
-    Args:
-        this_node: the manager that has the project's directory.
-        has_file: False for a client before 0.5.0, which sends only the specs that it changes.
-    """
+def admit(view: View, survey: Survey, stack: str, request: DataRequest, this_node: str = "") -> Admission:
+    """`this_node`: the manager that has the project's directory. Raises InvalidArgument for a wrong constraint."""
     plan = Plan(view, survey, stack, request)
     if request.counts:
         _check_scaling(plan)
@@ -60,18 +53,16 @@ def admit(
     specs, counts = _declared_services(view, stack, request)
     nodes = assign_nodes(plan, this_node)
     changes.check(plan)
-    sharing.check(plan, specs if has_file else None, nodes)
+    sharing.check(plan, specs, nodes)
     unprotected.check(plan)
     stored = {}
     for service in plan.services:
-        # Such a client sends the present count, which may be from scaling, if its file has none.
-        is_known = has_file or service.before is None or service.replicas != replicas_of(service.before.spec)
-        record = _declared_record(service, counts.get(service.name) if is_known else None)
+        record = _declared_record(service, counts.get(service.name))
         if record.mounts or record.accepted:
             stored[service.name] = record
     for name, earlier in plan.result.replaces.items():
         plan.result.lines.append(f"{name} continues with the data of {earlier}")
-    return Admission(plan.result, stored, counts if has_file else {})
+    return Admission(plan.result, stored, counts)
 
 
 def _check_scaling(plan: Plan) -> None:
@@ -115,19 +106,16 @@ def _declared_record(service: Planned, count: int | None) -> DataRecord:
     return replace(record, accepted=None) if remaining == accepted else record
 
 
-def begin(view: View, stack: str, request: DataRequest, *, has_file: bool) -> Admission:
+def begin(view: View, stack: str, request: DataRequest) -> Admission:
     """Raises Conflict if a service would return to a volume that it has left.
 
     A transaction cannot ask the nodes, so only that rule, which the store alone decides, is enforced again.
     """
     request = replace(request, counts={})  # scaling begins no revision
-    survey = _survey_of_store(view, stack, request)
-    admission = admit(view, survey, stack, request, has_file=has_file)
-    if not has_file:
-        return _without_returns(view, survey, stack, request, admission)
+    admission = admit(view, _survey_of_store(view, stack, request), stack, request)
     for refusal in admission.plan.refusals:
         if refusal.code is RefusalCode.LEFT_DATA:
-            flag = f"--allow-empty-volumes={refusal.place}"  # clients of 0.5.0 know only this name
+            flag = f"--return-to-data={refusal.place}"
             raise Conflict(f"nothing was deployed: {refusal.text}. To use that volume, pass {flag}")
     return admission
 
@@ -146,32 +134,3 @@ def _survey_of_store(view: View, stack: str, request: DataRequest) -> Survey:
     }
     volumes += [SwarmVolume(name=name, node_id="", node="") for name in sorted(left) if not is_path(name)]
     return Survey(volumes, [node.id for node in view.all(Node) if node.status.state is not NodeState.READY])
-
-
-def _without_returns(view: View, survey: Survey, stack: str, request: DataRequest, admission: Admission) -> Admission:
-    """A client before 0.5.0 does not send its flag, so it is not refused. Its return to a volume that was left is not
-    accepted either, which makes it the fault `volume-changed`, as after `docker service update`."""
-    if request.is_rollback:
-        return admission  # such a client has required the flag itself
-    attempts = [admission]
-    if successors := _find_successors(view, stack, request):
-        # It does not say which services its file lacks. A file with a service's earlier name is an older one.
-        older = replace(request, leaving=sorted({*request.leaving, *successors}))
-        attempts.append(admit(view, survey, stack, older, has_file=False))
-    stored = dict(admission.records)
-    for attempt in attempts:
-        outdated = {refusal.place for refusal in attempt.plan.refusals if refusal.code is RefusalCode.LEFT_DATA}
-        for name, record in attempt.records.items():
-            if any(mount.left and name_for_slot(mount.place, 1) in outdated for mount in record.accepted or ()):
-                stored[name] = replace(record, accepted=None)
-    return admission._replace(records=stored)
-
-
-def _find_successors(view: View, stack: str, request: DataRequest) -> set[str]:
-    """The services outside the request that have replaced one which it creates again, in any number of renames."""
-    sent = {service.spec.name for service in request.services}
-    names = {name for name in sent if view.service_named(name) is None}
-    revisions = [revision for revision in view.all(StackRevision) if revision.stack == stack]
-    for revision in sorted(revisions, key=lambda revision: revision.number):
-        names |= {new for new, old in revision.replaces.items() if old in names}
-    return {name for name in names - sent if view.service_named(name) is not None}

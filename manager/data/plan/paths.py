@@ -228,10 +228,6 @@ def _check_hidden_files(plan: Plan, service: Planned, new_targets: Collection[st
                 "did not respond"
             )
             plan.refuse_unless_allowed([service], text, places=[name])
-        elif nesting.subdirectory in plan.survey.unknown:
-            outer = describe_place(name_for_slot(nesting.outer.place, 1))
-            text = f"{describe_place(name)} hides any files that {outer} has at {mount.target}"
-            plan.warn(service, f"{text}. Its node runs a release that cannot tell whether there are some")
 
 
 def _advice_to_choose(plan: Plan, service: Planned) -> str:
@@ -300,9 +296,7 @@ def _check_dropped(
         if nesting is not None and not plan.has_data(nesting.subdirectory):
             outer = describe_place(name_for_slot(nesting.outer.place, 1))
             text += f", but it would get an empty directory of {outer}. {remedy}"
-            # A node that cannot look into the volume would not see the copy either.
-            is_visible = nesting.subdirectory not in plan.survey.unknown
-            advice = datacopy.advise_copy(plan, service, earlier, nesting.outer) if is_visible else datacopy.Advice()
+            advice = datacopy.advise_copy(plan, service, earlier, nesting.outer)
             plan.refuse_unless_allowed([service], text, *advice.remedies, places=[old], copy=advice.copy)
         elif nesting is None and substitute is not None:
             new = name_for_slot(substitute.place, 1)

@@ -22,11 +22,11 @@ from manager.labels.definitions import stays_with_data
 from manager.spec import updatestatus
 
 
-def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping[str, set[str]]) -> None:
+def check(plan: Plan, declared: Mapping[str, ServiceSpec], nodes: Mapping[str, set[str]]) -> None:
     """Also gives each service's record its grants.
 
     Args:
-        declared: the services of the file. None for a client before 0.5.0, which has checked its file itself.
+        declared: the services of the file.
         nodes: by service, those on which it may run.
     """
     present = {other.id: (other, _places_in_use(plan, other)) for other in plan.others}
@@ -36,7 +36,7 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
             users.setdefault(name, {})[other.id] = None
     stopped = _stopped_owners(plan)
     partners: dict[str, list[str]] = {}
-    for spec in declared.values() if declared is not None else (other.spec for other in plan.services):
+    for spec in declared.values():
         for name in plan.identities_written_by(spec, replicas_of(spec)):
             partners.setdefault(name, []).append(spec.name)
     for service in plan.services:
@@ -57,7 +57,7 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
             is_new = not own <= had
             if is_new:
                 plan.result.gained.setdefault(service.name, []).extend({*own, place.mount.source})
-                if declared is not None and _is_newcomer(plan, service, place):
+                if _is_newcomer(plan, service, place):
                     for other, theirs in (owner for name in sorted(own) for owner in stopped.get(name, ())):
                         grants += _Meeting(plan, service, place, other, theirs, nodes[service.name]).judge_stopped()
             # Only a new directory can lie inside another one, or around it.
@@ -107,7 +107,7 @@ class _Meeting:
         if not replicas_of(other.spec):
             self._meets |= not nodes.isdisjoint(plan.homes_of(other, 1))
 
-    def judge(self, shared: set[str], declared: Mapping[str, ServiceSpec] | None, *, is_new: bool) -> list[Grant]:
+    def judge(self, shared: set[str], declared: Mapping[str, ServiceSpec], *, is_new: bool) -> list[Grant]:
         """Returns the grant that the two get beyond those of their file."""
         plan, name, request = self._plan, self._name, self._plan.request
         grant = Grant(place=self._place.name, service=name)
@@ -120,16 +120,12 @@ class _Meeting:
         elif after is None or not self._keeps_writing(after, shared):
             if is_new or after is None:
                 self._hand_over(after)
-        elif is_new and declared is not None and name in declared:
+        elif is_new and name in declared:
             if not request.is_rollback and not self._keeps_writing(declared[name], shared):
                 key = name.removeprefix(f"{plan.stack}_")
                 self._refuse(
                     f"takes over {self._where} from {name}, which still writes to it. Also pass --service {key}"
                 )
-        elif is_new and not self._is_granted and declared is None:
-            # An earlier client has checked its own file. Guarded data of another stack becomes a fault.
-            is_guarded = self._place.is_guarded or self._theirs.is_guarded
-            return [grant] if records.stack_of(self._other.spec) == plan.stack or not is_guarded else []
         elif is_new and not self._is_granted and self._judge_stranger():
             return [grant]
         return []

@@ -32,8 +32,6 @@ class Survey(NamedTuple):
     files."""
     silent: Collection[str] = ()
     """The nodes that have not responded."""
-    unknown: Collection[str] = ()
-    """The subdirectories of volumes whose node cannot look into them."""
 
 
 @dataclass(eq=False)

@@ -34,11 +34,7 @@ def _earlier_mounts(plan: Plan, name: str) -> list[RecordedMount]:
 
 
 def has_files(plan: Plan, volume: str, subpath: str) -> bool:
-    """If the node cannot look into the volume, any of its files may be in the subpath."""
-    subdirectory = f"{volume}/{subpath}"
-    if not subpath or subdirectory in plan.survey.unknown:
-        return plan.has_data(volume)
-    return plan.has_data(subdirectory)
+    return plan.has_data(f"{volume}/{subpath}" if subpath else volume)
 
 
 class Check:

@@ -6,30 +6,11 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from api.errors import Conflict
-from api.rules.values import latest
 from api.types.stacks import StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.values import ServiceUses, StackValues
 from manager import operations as ops
 from manager.stacks.values import uses, versions
-
-
-def check_client(record: StackValues | None, operation: ops.BeginRevision) -> None:
-    """Raises Conflict. Earlier clients go on without a revision after an InvalidArgument."""
-    if record is not None and not operation.origin.has_stored_values:
-        raise Conflict(
-            f"nothing was deployed: the swarm stores the values of {operation.stack}, and this client would replace "
-            "them with local or earlier ones. Use shoal 0.7.0 or later"
-        )
-    # A rollback and `shoal env set` read no checkout, and report no uses.
-    if record is not None and any(found.unstored is None for found in operation.uses.values()):
-        for value in latest(record.values).values():
-            if value.overrides and value.data is not None:
-                raise Conflict(
-                    f"nothing was deployed: the swarm stores {value.file} of {operation.stack}, and this client would "
-                    "take that file from its checkout. Use shoal 0.8.0 or later"
-                )
 
 
 def uses_of_new(

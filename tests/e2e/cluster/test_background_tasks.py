@@ -66,7 +66,7 @@ def fail_all(lab: Lab, policy: str) -> list[str]:
 
 def doctor(lab: Lab, host: str) -> dict[str, str]:
     """The findings that are not `ok`: their subject by their text."""
-    findings = json.loads(lab.run(host, str(VENV_BIN / "shoald"), "doctor", "--json").stdout)
+    findings = json.loads(lab.run(host, str(VENV_BIN / "shoal"), "doctor", "--json").stdout)
     return {finding["What"]: finding["About"] for finding in findings if finding["Level"] != "ok"}
 
 

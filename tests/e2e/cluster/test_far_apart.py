@@ -76,7 +76,7 @@ def test_a_service_is_spread_updated_and_reached_from_everywhere(lab: Lab) -> No
 
 def test_root_rotation_renews_the_certificate_of_every_node(lab: Lab) -> None:
     """A new root is in force when every node has a certificate of it."""
-    shoald = str(VENV_BIN / "shoald")
+    shoald = str(VENV_BIN / "shoal")
     assert lab.run("m2", shoald, "ca", "rotate").returncode == 0
     until(lambda: "no rotation" in lab.run("m3", shoald, "ca", "status").stdout, what="the new root")
     assert all("certificate renewed" in lab.log(host).read_text() for host in HOSTS)

@@ -218,7 +218,7 @@ def test_a_manager_that_moves_is_found_at_its_new_address(three: Lab) -> None:
 
 
 def root_ca(lab: Lab, host: str, command: str) -> str:
-    done = lab.run(host, str(VENV_BIN / "shoald"), "ca", command)
+    done = lab.run(host, str(VENV_BIN / "shoal"), "ca", command)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -255,11 +255,11 @@ def test_the_root_ca_is_rotated_while_a_worker_is_off_and_the_leader_dies(three:
 def test_a_backup_of_a_live_manager_is_restored_on_another_host(three: Lab) -> None:
     assert label(cli(three), "saved")
     three.run("m2", "sh", "-c", "echo a long enough passphrase > /var/lib/pass")
-    made = three.run("m2", str(VENV_BIN / "shoald"), "backup", "--key-file", "/var/lib/pass", "/var/lib/swarm.backup")
+    made = three.run("m2", str(VENV_BIN / "shoal"), "backup", "--key-file", "/var/lib/pass", "/var/lib/swarm.backup")
     assert made.returncode == 0, made.stderr
     assert "verified" in made.stdout, made.stderr
     refused = three.run(
-        "m2", str(VENV_BIN / "shoald"), "restore", "--key-file", "/var/lib/pass", "/var/lib/swarm.backup"
+        "m2", str(VENV_BIN / "shoal"), "restore", "--key-file", "/var/lib/pass", "/var/lib/swarm.backup"
     )
     assert refused.returncode == 1
     assert "stop it first" in refused.stderr

@@ -71,6 +71,8 @@ def test_hosts_are_added_and_removed_without_losing_data(lab, laptop):
     pinned = ("--name=pinned", "--constraint=node.hostname==w1", "--update-monitor=1ms", "busybox", "sleep", "1d")
     laptop.run("docker", "service", "create", "-q", "--init", *pinned)
     assert "move the volumes of db" in node("remove", "w1", "--dry-run")
+    for change in ("remove", "reboot"):
+        assert "pass --yes" in node(change, "w1", status=1)
     given_up = node("remove", "w1", "--yes", "--timeout=1", status=1)
     assert "pinned will be down unless another node meets its constraints" in given_up
     assert laptop.run("docker", "node", "inspect", "-f", "{{.Spec.Availability}}", "w1") == "active\n"

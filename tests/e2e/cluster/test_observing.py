@@ -1,4 +1,4 @@
-"""What a swarm says of itself: its events on each manager, and what page, `shoald doctor` and metrics find wrong."""
+"""What a swarm says of itself: its events on each manager, and what page, `shoal doctor` and metrics find wrong."""
 
 from __future__ import annotations
 
@@ -206,7 +206,7 @@ def test_the_remaining_managers_report_the_new_leader(three: Lab) -> None:
 def doctor(lab: Lab, host: str) -> tuple[int, dict[str, list[str]]]:
     """Its status, and what it says besides `ok`, by its subject."""
     began = time.monotonic()
-    done = lab.run(host, str(VENV_BIN / "shoald"), "doctor", "--json")
+    done = lab.run(host, str(VENV_BIN / "shoal"), "doctor", "--json")
     assert time.monotonic() - began < DOCTOR_S
     assert not done.stderr, done.stderr
     found: dict[str, list[str]] = {}

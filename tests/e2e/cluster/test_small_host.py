@@ -72,18 +72,6 @@ def test_reserved_host_memory_is_not_schedulable(host):
     host.wait_for_task("large", "insufficient resources")
 
 
-def test_an_installation_from_before_0_7_0_keeps_its_reserve(host):
-    def limit_after(command):
-        assert host.lab.run("m1", command, "/var/lib/shoal/reserve-host-400").returncode == 0
-        host.lab.stop("m1")
-        host.lab.start("m1")
-        return int(host.lab.run("m1", "sh", "-c", CONTAINERS_LIMIT).stdout) >> 20
-
-    assert (limit_after("rm"), limit_after("touch")) == (768, 682)
-    # A new daemon knows the health only after its first check, and the fixture expects a healthy database.
-    until(lambda: host.state("db")["Health"]["Status"] != "starting", what="the database's first health check")
-
-
 def test_a_fork_bomb_stops_at_its_own_limit_and_is_named(host):
     """Each task gets a third of the containers' 1,200 process IDs, so two of them leave some to the database."""
 

@@ -17,7 +17,7 @@ from tests.e2e.managers import cli, label, leader, until_settled
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.heartbeat("5s")
-SHOALD = str(VENV_BIN / "shoald")
+SHOAL = str(VENV_BIN / "shoal")
 DATA_ROOT = "/var/lib/shoal"
 
 
@@ -40,7 +40,7 @@ def run_everywhere(lab: Lab, *hosts: str) -> dict[str, list[str]]:
 
 
 def doctor(lab: Lab, host: str) -> str:
-    return "\n".join(finding["What"] for finding in json.loads(lab.run(host, SHOALD, "doctor", "--json").stdout))
+    return "\n".join(finding["What"] for finding in json.loads(lab.run(host, SHOAL, "doctor", "--json").stdout))
 
 
 def assert_majority_survives(lab: Lab, before: dict[str, list[str]]) -> None:
@@ -70,15 +70,15 @@ def test_a_cluster_forced_during_a_partition_leaves_the_majority_alone(lab: Lab)
 def test_a_backup_restored_beside_the_majority_leaves_it_alone(lab: Lab) -> None:
     files = ("--key-file", "/var/lib/pass", "/var/lib/swarm.backup")
     lab.run("m3", "sh", "-c", "echo a long enough passphrase > /var/lib/pass")
-    assert lab.run("m3", SHOALD, "backup", *files).returncode == 0
+    assert lab.run("m3", SHOAL, "backup", *files).returncode == 0
     lab.stop("m3")
     lab.run("m3", "rm", "-r", f"{DATA_ROOT}/swarm")
     until(lambda: leader(lab, "m1") in ("m1", "m2"), what="a leader of the majority")
     before = run_everywhere(lab, "m1", "m2", "w1")
-    refused = lab.run("m3", SHOALD, "restore", *files)
+    refused = lab.run("m3", SHOAL, "restore", *files)
     assert refused.returncode == 1, refused.stderr
     assert "still has a leader" in refused.stderr, refused.stderr
-    assert lab.run("m3", SHOALD, "restore", "--force", *files).returncode == 0
+    assert lab.run("m3", SHOAL, "restore", "--force", *files).returncode == 0
     lab.start("m3")
     assert_majority_survives(lab, before)
 
@@ -114,7 +114,7 @@ def test_a_clone_is_reported_and_takes_nothing_from_the_original(lab: Lab, origi
     lab.stop("w2")
     copy_swarm_directory(lab, original, "w2")
     assert label(cli(lab), "after the copy")
-    until(lambda: "clocks" in lab.run(original, SHOALD, "doctor").stdout, what="the original's session")
+    until(lambda: "clocks" in lab.run(original, SHOAL, "doctor").stdout, what="the original's session")
     lab.start("w2")
     hosts = f"the hosts at {lab.host(original).address} and {lab.host('w2').address}"
     until(lambda: hosts in doctor(lab, "m2"), what="the clone to be reported")

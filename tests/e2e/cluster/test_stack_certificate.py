@@ -94,7 +94,7 @@ def test_the_site_is_built_deployed_rolled_back_and_removed(run):
     assert re.search(r"next +stack .* shop +port:8080", run("shoal access ls", "admin"))
     privileged = "--name shop_z --label com.docker.stack.namespace=shop --cap-add ALL --replicas 0"
     run(f"docker service create --detach --no-resolve-image {privileged} busybox", "admin")
-    assert "nothing was removed" in run("shoal rm shop", "next", fails=True)
+    assert "nothing was removed" in run("shoal rm shop --yes", "next", fails=True)
     run("docker service inspect shop_db && docker service rm shop_z", "admin")
     run("shoal rm shop --volumes --yes", "next")
     assert Swarm(run.lab).get("/swarm/volumes")["Volumes"] == []
@@ -119,13 +119,16 @@ def test_previews_run_images_of_a_registry(run):
     run("shoal deploy shop-pr-1 -f ~/preview.yaml --atomic --prune", "previews")
     (run.directory / "preview.yaml").write_text(f"services: {{front: {web}}}")
     assert "outage" not in run("shoal deploy shop-pr-1 -f ~/preview.yaml --atomic --prune", "previews")
-    assert "no grant allows the stack shop-pr-1" in run("shoal rm shop-pr-1", fails=True)
+    assert "no grant allows the stack shop-pr-1" in run("shoal rm shop-pr-1 --yes", fails=True)
     check = "{test: echo the cause; false, interval: 100ms, retries: 1}"
     deploy = "{restart_policy: {condition: none}}"
     web = f"{{image: alpine, init: true, command: sleep 1d, healthcheck: {check}, deploy: {deploy}}}"
     (run.directory / "unhealthy.yaml").write_text(f"services: {{web: {web}}}")
     assert "the cause" in run("shoal deploy shop-pr-3 -f ~/unhealthy.yaml --atomic", "previews", fails=True)
-    run("shoal rm shop-pr-1; docker stack deploy -c ~/preview.yaml shop-pr-2; docker stack rm shop-pr-2", "previews")
+    run(
+        "shoal rm shop-pr-1 --yes; docker stack deploy -c ~/preview.yaml shop-pr-2; docker stack rm shop-pr-2",
+        "previews",
+    )
 
 
 def test_a_build_cannot_use_caches_or_images_of_other_stacks(run):

@@ -93,7 +93,7 @@ def test_a_backup_of_a_swarm_with_autolock_stays_locked(single: Lab, alone: Mode
     single.run("m1", "sh", "-c", files, key)
 
     def shoald(*words: str) -> subprocess.CompletedProcess[str]:
-        return single.run("m1", str(VENV_BIN / "shoald"), *words, "--key-file", "/var/lib/pass", "/var/lib/saved")
+        return single.run("m1", str(VENV_BIN / "shoal"), *words, "--key-file", "/var/lib/pass", "/var/lib/saved")
 
     made = shoald("backup")
     assert "verified" in made.stdout, made.stderr

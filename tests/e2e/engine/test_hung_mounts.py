@@ -67,7 +67,7 @@ def test_a_hung_mount_blocks_no_other_container(host):
         assert docker.ok("exec", "other", "echo", "hi", timeout_s=PROMPT_S) == "hi"
         assert "plain" in docker.ok("volume", "ls", "-q", timeout_s=PROMPT_S)
         docker.ok("cp", "other:/etc/passwd", "-", timeout_s=PROMPT_S)
-        findings = host.run("m1", str(Path(sys.executable).with_name("shoald")), "doctor").stdout
+        findings = host.run("m1", str(Path(sys.executable).with_name("shoal")), "doctor").stdout
         assert f"the file system at {NAS}/sub has not responded" in findings
 
         host.stop("m1", timeout_s=PROMPT_S)

@@ -161,9 +161,10 @@ def test_containers_without_records_keep_running_until_an_operator_stops_them(ho
 
     assert f"container {web['Id']} has no record: running" in command(host, "recover")
     assert "containers have no record (1 running)" in command(host, "doctor")
-    assert f"removed {web['Id']}" in command(host, "recover", "--remove", web["Id"][:12])
+    assert "pass --yes" in host.run("m1", sys.executable, "-m", "cli", "recover", "--remove-all").stderr
+    assert f"removed {web['Id']}" in command(host, "recover", "--yes", "--remove", web["Id"][:12])
     assert host.run("m1", "kill", "-0", str(web["State"]["Pid"])).returncode != 0
-    command(host, "recover", "--remove-all")
+    command(host, "recover", "--yes", "--remove-all")
     assert "No missing records or unknown containers." in command(host, "recover")
     until(lambda: host.run("m1", "ls", f"{DATA}/containers").stdout == "", what="their files to go")
     assert docker.ok("run", "--rm", "-v", "data:/data", "busybox", "cat", "/data/file") == "kept"
@@ -171,6 +172,6 @@ def test_containers_without_records_keep_running_until_an_operator_stops_them(ho
 
 def command(lab: Lab, *words: str) -> str:
     """What an operator's command says."""
-    done = lab.run("m1", sys.executable, "-m", "daemon.main", *words)
+    done = lab.run("m1", sys.executable, "-m", "cli", *words)
     assert done.stderr == ("There is no way back\n" if {"--remove", "--remove-all"} & {*words} else "")
     return done.stdout

@@ -119,6 +119,6 @@ def test_a_new_leader_continues_the_order_and_a_refusal_is_reported(lab: Lab, tm
         failed = wait_error(lab, "other", "connection")
         assert "http://elsewhere.test:80/.well-known/acme-challenge/" in failed["Error"]
         assert (failed["State"], pebble.count(ORDERED), pebble.count(ISSUED)) == ("missing", 3, 2)
-        assert "other has no certificate for elsewhere.test" in lab.run("m1", "shoald", "doctor").stdout
+        assert "other has no certificate for elsewhere.test" in lab.run("m1", "shoal", "doctor").stdout
     finally:
         pebble.stop()

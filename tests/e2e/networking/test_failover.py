@@ -99,7 +99,7 @@ def test_a_dead_host_leaves_dns_vip_and_mesh_before_the_managers_notice(lab: Lab
             result = load.result()
             assert result["good"]
             assert not [line for line in result["bad"] if "not connected" in line], "a SYN is sent to another task"
-    doctor = lab.run("m1", sys.executable, "-m", "daemon.main", "doctor").stdout
+    doctor = lab.run("m1", sys.executable, "-m", "cli", "doctor").stdout
     assert f"the node at {lab.host('w2').address} has stopped responding" in doctor
     survivor = backends(lab, "m1", container, address)
     lab.partition(["m1"], ["w1"])
@@ -297,7 +297,7 @@ def test_overlays_follow_the_path_mtu() -> None:
         (address,) = addresses(lab, "web").values()
         cli(lab).ok("exec", container, "ping", "-c", "1", "-W", "5", "-s", "1400", address)
         assert len(get(lab, "m1", container, "http://web/large")) == 1_000_000
-        doctor = lab.run("m1", sys.executable, "-m", "daemon.main", "doctor").stdout
+        doctor = lab.run("m1", sys.executable, "-m", "cli", "doctor").stdout
         assert f"path MTU 1400 to {lab.host('w1').address}" in doctor
 
 

@@ -8,20 +8,17 @@ import signal
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 
 import pytest
 
 from lab import hosts, swarm
 from lab.lab import Lab, running
-from lab.paths import LabError
 from manager.httpproxy import x509
 from tests.browser import Browser, serve_web_ui
 from tests.e2e.client import ModernDocker, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.e2e.services import Swarm
-from tests.releases import V0_2_0, unpack
 from tests.support.https import connect, get, labels, no_failed_request, outside, send, shoald, wait_served
 from tests.support.swarm_cli import cli, containers, wait_running
 from tests.support.users import BCRYPT
@@ -105,7 +102,7 @@ def test_a_program_that_listens_on_its_host_name_is_served_and_a_503_has_a_reaso
         lambda: get(lab, "w1", "local.test").status == 503 and reason in shoald(lab, "status", "local"),
         what="the reason",
     )
-    assert "Requests for local get a 503" in lab.run("m1", "shoald", "doctor").stdout
+    assert "Requests for local get a 503" in lab.run("m1", "shoal", "doctor").stdout
     cli(lab).ok("service", "scale", "local=0")
     until(lambda: "503: no task is running" in shoald(lab, "status", "local"), what="the other reason")
 
@@ -142,26 +139,6 @@ def test_protected_routes_and_their_log(lab: Lab) -> None:
     assert not shoald(lab, "logs", "--access", "shop", "--since=2200-01-01")
     stored = (path for path in hosts.host_lib(lab.name, "w1").rglob("*") if path.is_file() and ".db" in path.name)
     assert not [path for path in stored if BCRYPT.encode() in path.read_bytes()]
-
-
-def test_a_manager_of_the_previous_release_does_not_serve_a_protected_route(tmp_path: Path) -> None:
-    with running(f"{RUN}-https-old", managers=1) as lab:
-        swarm.form(lab)
-        httpd(lab, "shop", *labels("shop.test", tls="off", allow="192.0.2.1"))
-        wait_served(lab, "m1", "shop.test", status=403)
-        wait_running(lab, "shop", 1)
-        with contextlib.suppress(LabError):
-            restart(lab, "m1", unpack(V0_2_0, tmp_path))
-
-        def stopped() -> bool:
-            response = get(lab, "m1", "shop.test")
-            assert response is None or response.status in (403, 404)
-            return "http_access_control" in lab.log("m1").read_text()
-
-        until(stopped, what="the old release to refuse the store")
-        restart(lab, "m1")
-        wait_served(lab, "m1", "shop.test", status=403)
-        lab.log("m1").write_text("")  # the old release has logged a traceback
 
 
 def test_services_on_different_networks_do_not_reach_each_other(lab: Lab) -> None:
@@ -266,7 +243,7 @@ def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
     httpd(lab, "blog", *labels("blog.test"))
     wait_served(lab, "m1", "shop.test")
     until(lambda: "Failed:   w1: cannot listen on port 443" in shoald(lab, "http"), what="the error")
-    doctor = " ".join(lab.run("m1", "shoald", "doctor").stdout.split())
+    doctor = " ".join(lab.run("m1", "shoal", "doctor").stdout.split())
     assert "The HTTP proxy on w1 has failed: cannot listen on port 443" in doctor
     assert "blog has no certificate for blog.test: no ACME directory is set" in doctor
     assert "certificate of blog.test (acme): none yet; no ACME directory is set" in shoald(lab, "status", "blog")

@@ -63,7 +63,7 @@ def wait_peer(lab: Lab, host: str, peer: str, *states: str) -> None:
 
 
 def doctor(lab: Lab, host: str) -> str:
-    return lab.run(host, sys.executable, "-m", "daemon.main", "doctor").stdout
+    return lab.run(host, sys.executable, "-m", "cli", "doctor").stdout
 
 
 def test_a_node_without_managers_never_reaches_the_next_owner_of_an_address(lab: Lab) -> None:

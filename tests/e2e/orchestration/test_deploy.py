@@ -1,4 +1,4 @@
-"""`shoald deploy` and `shoald run` on two nodes."""
+"""`shoal deploy` and `shoald run` on two nodes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from lab.lab import Lab, running
 from lab.paths import NEWER, ROOT, newer
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import SERVER
-from tests.support.deploy import SHOALD
+from tests.support.deploy import SHOAL
 from tests.support.https import no_failed_request, wait_served
 from tests.support.swarm_cli import wait_running
 from tests.support.waiting import DEADLINE_S, until
@@ -45,7 +45,7 @@ def on_the_manager(lab: Lab, project: Path, *words: str, status: int = 0, host: 
     plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
     (project.parent / "config.json").write_text(json.dumps(plugins))
     prologue = f"cd {project}; unset DOCKER_API_VERSION; export DOCKER_CONFIG={project.parent}"
-    command = f"{prologue}; PATH={newer('docker').parent}:$PATH {shlex.join([SHOALD, *words])} </dev/null"
+    command = f"{prologue}; PATH={newer('docker').parent}:$PATH {shlex.join([SHOAL, *words])} </dev/null"
     done = lab.run(host, "bash", "-ec", command, timeout_s=DEADLINE_S)
     assert done.returncode == status, done.stdout + done.stderr
     return done.stderr if status else done.stdout

@@ -69,6 +69,17 @@ def state(api: Api) -> dict:
     return found
 
 
+def list_mounted_volumes(lab) -> set[tuple[str, str]]:
+    """Pairs of a host and a volume that a running container has there."""
+    return {
+        (host, mount["Name"])
+        for host in HOSTS
+        for container in Api(lab.socket(host)).ok("GET", "/containers/json")
+        for mount in container["Mounts"]
+        if mount.get("Name")
+    }
+
+
 @pytest.mark.parametrize(
     "release",
     [V0_2_0, V0_3_1, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0, V0_9_0],
@@ -89,42 +100,29 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         project.prefix = client_prefix(tree)
         project.deploy("s", "--timeout=120")
         old_client, project.prefix = project.prefix, []
-        before = state(api)
+        before, volumes = state(api), list_mounted_volumes(lab)
         for host in HOSTS:
             lab.stop(host)
             lab.start(host, program=[])
         until(lambda: not project.shoald("deploy", "--dry-run", "s").returncode, what="the manager")
         output = project.deploy("s")
+        if release == V0_2_0:  # its services get today's defaults, with one restart
+            assert "label shoal.volumes: none -> stay" in output
+            assert "s_worker" in output
+            assert volumes <= list_mounted_volumes(lab)
+            before = state(api)
+            output = project.deploy("s")
         assert state(api) == before, output
         # That deployment was no new release, so a rollback must not claim to have undone it.
         rollback = project.shoald("rollback", "s", "--dry-run")
         assert b"no earlier revision" in rollback.stderr or release == V0_2_0, rollback.stdout
         reports = api.ok("GET", "/swarm/status")
         assert not [problem for report in reports for problem in report["Problems"] if "write" in problem["What"]]
-        if release in (V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0, V0_9_0):
+        if release in (V0_8_0, V0_9_0):  # a swarm cannot tell their clients apart
             project.prefix = old_client
             assert "nothing would change" in project.deploy("s", "--dry-run")
             project.replace("compose.yaml", '"RELEASE": "1"', '"RELEASE": "2"')
             project.deploy("s", "--timeout=120")
-        if release == V0_2_0:
-            assert "s_api: keeps its failover" in output
-            check_a_changed_service_keeps_data_and_failover(api, project)
-
-
-def check_a_changed_service_keeps_data_and_failover(api: Api, project: Project) -> None:
-    (task,) = api.ok("GET", "/tasks", filters='{"service": ["s_worker"], "desired-state": ["running"]}')
-    volume = next(mount["Name"] for mount in api.ok("GET", f"/containers/task/{task['ID']}/json")["Mounts"])
-    project.replace("compose.yaml", '"RELEASE": "1"', '"RELEASE": "2"')
-    project.deploy("s")
-    spec = api.ok("GET", "/services/s_worker")["Spec"]
-    assert [mount["Source"] for mount in spec["TaskTemplate"]["ContainerSpec"]["Mounts"]] == [volume]
-    assert spec["Labels"]["shoal.volumes"] == "prefer"
-    (new,) = api.ok("GET", "/tasks", filters='{"service": ["s_worker"], "desired-state": ["running"]}')
-    assert new["ID"] != task["ID"]
-    assert new["NodeID"] == task["NodeID"]
-    before = state(api)
-    project.deploy("s")
-    assert state(api) == before
 
 
 def test_tasks_start_again_on_an_earlier_network_with_the_subnet_of_the_gateway_bridge(tmp_path: Path) -> None:

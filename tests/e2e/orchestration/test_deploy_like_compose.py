@@ -16,7 +16,7 @@ from tests.e2e.client import ModernDocker
 from tests.e2e.conftest import RUN
 from tests.integration import shoald
 from tests.integration.cli import Cli
-from tests.support.deploy import SHOALD, Project
+from tests.support.deploy import SHOAL, Project
 from tests.support.waiting import until
 
 HOSTS = ("m1", "m2", "m3")
@@ -229,7 +229,7 @@ def test_a_deployment_outlasts_the_leader(lab: Lab, tmp_path: Path) -> None:
     place = f"{{placement: {{constraints: [node.hostname=={follower}]}}}}"
     services = (f"  s{n}: {{image: busybox, init: true, command: sleep 1d, deploy: {place}}}\n" for n in range(12))
     project.write({"compose.yaml": "services:\n" + "".join(services)})
-    command = [SHOALD, "deploy", "many"]
+    command = [SHOAL, "deploy", "many"]
     with subprocess.Popen(command, cwd=project.directory, env=project.environment, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert any(b"/1 running" in line for line in process.stdout)

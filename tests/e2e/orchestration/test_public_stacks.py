@@ -55,10 +55,10 @@ def tasks(client: ModernDocker, name: str) -> dict[str, set[str]]:
 
 
 def shoald_plan(lab: Lab, file: Path, stack: str, status: int = 0) -> list[str]:
-    """The lines of `shoald plan`."""
+    """The lines of `shoal plan`."""
     environment = {name: value for name, value in os.environ.items() if name != "DOCKER_API_VERSION"}
     environment["PATH"] = f"{newer('docker').parent}:{os.environ['PATH']}"
-    argv = [VENV_BIN / "shoald", "plan", "-H", f"unix://{lab.socket('m2')}", "-c", file, stack]
+    argv = [VENV_BIN / "shoal", "plan", "-H", f"unix://{lab.socket('m2')}", "-c", file, stack]
     done = subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == status, done.stderr
     return done.stdout.splitlines()

@@ -1,4 +1,4 @@
-"""`shoald plan`, `status` and `promote` with real stacks, and tasks that outlast a drain or their daemon."""
+"""`shoal plan`, `status` and `promote` with real stacks, and tasks that outlast a drain or their daemon."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Stack:
     def shoald(self, command: str, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
         environment = {name: value for name, value in os.environ.items() if name != "DOCKER_API_VERSION"} | variables
         environment["PATH"] = f"{newer('docker').parent}:{os.environ['PATH']}"
-        argv = [str(VENV_BIN / "shoald"), command, "-H", f"unix://{self.socket}", *words]
+        argv = [str(VENV_BIN / "shoal"), command, "-H", f"unix://{self.socket}", *words]
         return subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
 
     def plan(self, **variables: str) -> subprocess.CompletedProcess[str]:

@@ -82,11 +82,11 @@ def test_tasks_come_back_to_a_node_that_was_away(swarm_lab: Lab) -> None:
     finally:
         api.docker.ok("node", "update", "--availability", "active", "w1")
     # The dry run, and then the label. The dry run reads the manager's own state, which may lag behind the leader's.
-    dry_run = ("m1", str(VENV_BIN / "shoald"), "debug", "rebalance")
+    dry_run = ("m1", str(VENV_BIN / "shoal"), "debug", "rebalance")
     (plan,) = until(lambda: json.loads(swarm_lab.run(*dry_run).stdout) or None, what="a plan")
     assert (plan["Service"], plan["MovesPerMinute"]) == ("even", 0)
     assert [move["Target"] for move in plan["Moves"]] == ["w1", "w1"]
-    assert swarm_lab.run("w2", str(VENV_BIN / "shoald"), "debug", "rebalance").returncode == 1, "no manager"
+    assert swarm_lab.run("w2", str(VENV_BIN / "shoal"), "debug", "rebalance").returncode == 1, "no manager"
     bad = api.docker.bad("service", "update", "--label-add", "shoal.rebalance=often", "even").err
     assert "shoal.rebalance: 'often' is not a number" in bad
     before = {task["ID"] for task in api.tasks("even", "running")}

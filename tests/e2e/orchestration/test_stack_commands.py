@@ -128,7 +128,7 @@ def test_data_is_removed_only_on_request_and_with_consent(shop):
     assert "delete volume shop_data on w1" in refused
     assert "keep volume outside on w1" in refused
     assert shop.containers("shop_web") == web
-    assert "Its volumes stay" in shop.shoal("rm", "shop")
+    assert "Its volumes stay" in shop.shoal("rm", "shop", "--yes")
     for kind in ("services", "secrets", "networks"):
         assert b"shop" not in Docker(shop.lab.socket("m1")).http("GET", f"/v1.44/{kind}").body
     assert shop.volumes() == {"shop_data", "outside"}

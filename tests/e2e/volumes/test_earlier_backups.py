@@ -137,7 +137,7 @@ def check_swarm_backup(site, has_volume_backups):
     swarm.wait_ready(site.lab, 1)
     site.check_service()
     if has_volume_backups:  # the repository's password is a secret from the swarm's backup
-        site.run(*SHOAL, "volume", "restore", "--replace", "db")
+        site.run(*SHOAL, "volume", "restore", "--replace", "--yes", "db")
         assert site.read_rows() == SAVED_ROWS
     assert site.run_in_task("echo $MODE") == "live"
 

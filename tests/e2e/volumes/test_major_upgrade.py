@@ -16,7 +16,7 @@ from lab import swarm
 from lab.lab import running
 from lab.paths import ROOT
 from tests.e2e.conftest import RUN
-from tests.e2e.orchestration.test_deploy import DEADLINE_S, NEWER, SHOALD, newer
+from tests.e2e.orchestration.test_deploy import DEADLINE_S, NEWER, SHOAL, newer
 from tests.support.volumes import CREDENTIALS, push_postgres
 
 pytestmark = pytest.mark.timeout(900)
@@ -56,7 +56,7 @@ def run(lab, project, script, *, succeeds=True):
     prologue = [
         f"cd {project}; unset DOCKER_API_VERSION",
         f"export DOCKER_CONFIG={project.parent} PATH={newer('docker').parent}:$PATH",
-        f'shoal() {{ {SHOALD} "$@"; }}',
+        f'shoal() {{ {SHOAL} "$@"; }}',
         "exec </dev/null",
     ]
     result = lab.run("m1", "bash", "-c", "\n".join([*prologue, script]), timeout_s=2 * DEADLINE_S)
@@ -99,5 +99,5 @@ def test_the_recipe_keeps_all_rows_also_after_a_failed_attempt(tmp_path):
         shell(load)
         assert query("SELECT count(*) FROM entries") == "500"
         assert query("SHOW data_directory") == "/var/lib/postgresql/18/docker"
-        assert "has no backup" in shell("shoal volume restore shop_db --replace", succeeds=False)
+        assert "has no backup" in shell("shoal volume restore shop_db --replace --yes", succeeds=False)
         assert "--return-to-data=shop_data" in shell("shoal deploy shop -f compose-17.yaml", succeeds=False)

@@ -208,13 +208,13 @@ class Operator:
         self.until(lambda: not self.writer.command("move", "--dry-run", SERVICE).returncode, "a possible move")
         files = ("--key-file", "/var/lib/pass", "/var/lib/swarm.backup")
         self.lab.run("m1", "sh", "-c", "echo a long enough passphrase >/var/lib/pass; rm -f /var/lib/swarm.backup")
-        assert self.lab.run("m1", str(VENV_BIN / "shoald"), "backup", *files).returncode == 0
+        assert self.lab.run("m1", str(VENV_BIN / "shoal"), "backup", *files).returncode == 0
         self.writer.ok("move", SERVICE)
         self.check()
         self.writer.old_copies(self.other)
         self.lab.stop("m1")
         self.lab.run("m1", "rm", "-r", "/var/lib/shoal/swarm")
-        restored = self.lab.run("m1", str(VENV_BIN / "shoald"), "restore", *files)
+        restored = self.lab.run("m1", str(VENV_BIN / "shoal"), "restore", *files)
         assert restored.returncode == 0, restored.stderr
         self.lab.start("m1")
         self.writer.running(self.node)

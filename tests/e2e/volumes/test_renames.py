@@ -88,14 +88,14 @@ def test_postgres_keeps_its_rows_through_a_rename_a_rollback_a_failover_and_a_lo
             taken = service.row()["Standby"]["Time"]
             service.until(lambda taken=taken: service.row()["Standby"]["Time"] != taken, "a new standby copy")
         lab.power_off(home)
-        db.shoal(*hint(service, "failover"))
+        db.shoal(*hint(service, "failover"), "--yes")
         assert service.api.tasks("shop_db", "running"), "the command returns once the task runs"
         second, _ = db.check("db")
 
         db.shoal("volume", "backup", "shop_db")
         lab.power_off(second)
         docker(lab, "m1", "node", "rm", "--force", second)
-        db.shoal(*hint(service, "restore --replace"))
+        db.shoal(*hint(service, "restore --replace"), "--yes")
         assert db.check("db")[0] not in (home, second)
 
         shutil.rmtree(db.repository)

@@ -167,7 +167,7 @@ def run_the_site(user, pebble, roots):
     printed = user.shoal("m1", "status")
     assert "the site has no backup" in printed
     assert "the data of cache has no backup" in printed
-    assert "warning  backup: the data of cache has no backup" in lab.run("m1", "shoald", "doctor").stdout
+    assert "warning  backup: the data of cache has no backup" in lab.run("m1", "shoal", "doctor").stdout
 
     assert "store the key" in user.shoal("m1", "site", "set", *user.source, status=1)
     user.shoal("m1", "site", "set", *user.source, "--yes")

@@ -41,7 +41,7 @@ def test_the_data_of_release_0_2_0_survives_an_upgrade_and_a_wrong_standby_copy_
         source = writer.create(labels | {"shoal.backup.keep": "last=1"})
         (writer.path(source) / "balance").write_text("256")
         refreshed()
-        writer.ok("backup", "old")
+        lab.run("m1", *old, "volume", "backup", "old").check_returncode()
 
         for host in ("m1", *OTHER):
             lab.stop(host)

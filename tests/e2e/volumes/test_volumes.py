@@ -225,7 +225,7 @@ def test_backups_are_consistent_pruned_restored_and_readable_by_plain_restic(lab
     old = next(name for name in writer.names(source) if ".old-" in name)
     assert "later" in os.listdir(writer.path(source, old))
     writer.until(lambda: "keeps the data" in writer.problems(), "a reminder of the replaced copy")
-    assert f"warning  disk: Node {source} keeps the data" in lab.run("m1", "shoald", "doctor").stdout
+    assert f"warning  disk: Node {source} keeps the data" in lab.run("m1", "shoal", "doctor").stdout
 
     docker(lab, "m1", "service", "update", "-d", "--label-add", "shoal.backup.command=echo no disk; exit 3", "saved")
     assert "exited with code 3: no disk" in writer.refused("backup", "saved")

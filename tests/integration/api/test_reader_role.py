@@ -103,7 +103,11 @@ def plant(site: Site) -> None:
     uses = {"it": {"Fields": [{"Field": "env", "Key": "URL", "Parts": [{"Text": PLANTED}, {"Name": "PASSWORD"}]}]}}
     api.ok("POST", "/swarm/stacks/it/values", {"Token": "t", "Values": values, "Layout": layout, "Uses": uses})
     origin = {"HasStoredValues": True, "Files": ["compose.yaml"], "ChangedValues": ["PASSWORD"]}
-    api.ok("POST", "/swarm/stacks/it/revisions", {"Token": "t", "Services": [spec], "Origin": origin, "Uses": uses})
+    api.ok(
+        "POST",
+        "/swarm/stacks/it/revisions",
+        {"Token": "t", "Data": {}, "Services": [spec], "Origin": origin, "Uses": uses},
+    )
     api.ok("POST", "/services/create", spec)
     mount = {"Type": "volume", "Source": "other", "Target": "/data"}
     plain = {"Type": "volume", "Source": "plain", "Target": "/plain"}

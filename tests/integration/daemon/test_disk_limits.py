@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from daemon.newdefaults import ROTATE_LOGS
+from daemon.logmigration import MARKER
 from tests.integration.cli import Cli
-from tests.integration.shoald import running
+from tests.integration.shoald import Api, running
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
@@ -52,12 +52,18 @@ def test_builder_gc_removes_cached_stages_and_no_result(data_root: Path, tmp_pat
             until(lambda left=left: len(big_files()) == left or None, what="the collection")  # type: ignore[misc]
 
 
-def test_logs_are_rotated_on_a_new_data_root_only(data_root: Path) -> None:
-    for new in (True, False):
-        with running("--data-root", str(data_root)) as api:
-            container = api.run("", "sh", "-c", "head -c 55000000 /dev/zero | tr '\\0' x")
-            api.ok("POST", f"/containers/{container}/wait")
-            assert len(list((data_root / "containers" / container).glob("*-json.log*"))) == (2 if new else 1)
-            assert api.ok("GET", "/debug/log-rotation") == {"UnlimitedByDefault": not new}
-            api.clear()
-        (data_root / ROTATE_LOGS).unlink(missing_ok=True)
+def test_new_logs_are_rotated_but_not_those_from_before_that_default(data_root: Path) -> None:
+    def count_files(api: Api, container: str) -> int:
+        api.ok("POST", f"/containers/{container}/start")
+        api.ok("POST", f"/containers/{container}/wait")
+        return len(list((data_root / "containers" / container).glob("*-json.log*")))
+
+    command = ("sh", "-c", "head -c 55000000 /dev/zero | tr '\\0' x")
+    with running("--data-root", str(data_root)) as api:
+        old = api.create("", *command)
+    (data_root / MARKER).unlink()
+    with running("--data-root", str(data_root)) as api:
+        new = api.create("", *command)
+    with running("--data-root", str(data_root)) as api:
+        assert (count_files(api, old), count_files(api, new)) == (1, 2)
+        api.clear()

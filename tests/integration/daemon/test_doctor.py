@@ -1,4 +1,4 @@
-"""`shoald doctor` on a real host: no false alarms, and what was broken on purpose is found."""
+"""`shoal doctor` on a real host: no false alarms, and what was broken on purpose is found."""
 
 from __future__ import annotations
 

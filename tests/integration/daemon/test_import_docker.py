@@ -1,4 +1,4 @@
-"""`shoald import-docker`: a compose project moves from a real dockerd to shoald and goes on there."""
+"""`shoal import-docker`: a compose project moves from a real dockerd to shoald and goes on there."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def project(api: Api, home: Path) -> Cli:
     return Cli(api, home, "compose", "--project-directory", str(home))
 
 
-def imported(api: Api, root: Path, *more: str, program: tuple[str, ...] = ("-m", "daemon.main")) -> tuple[int, str]:
+def imported(api: Api, root: Path, *more: str, program: tuple[str, ...] = ("-m", "cli")) -> tuple[int, str]:
     """Exit status and output."""
     command = [sys.executable, *program, "import-docker", "--from", str(root), "-H", f"unix://{api.path}", *more]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S)
@@ -109,7 +109,7 @@ def test_a_compose_project_keeps_working_after_the_import(images: Api, tmp_path:
         compose("exec", "-T", "db", "sh", "-ec", WRITE)
         docker("create", "--name", "a-peer", "--network", "container:shop-db-1", "busybox", "hostname", "-i")
         # As it runs, asked where its data root is; that is another place outside of its host.
-        command = [sys.executable, "-m", "daemon.main", "import-docker", "--from", "unix:///run/docker.sock"]
+        command = [sys.executable, "-m", "cli", "import-docker", "--from", "unix:///run/docker.sock"]
         told = lab.run("m1", *command, "-H", f"unix://{images.path}", "--dry-run")
         assert "would import: container shop-db-1" in told.stdout, told.stderr
         compose("stop", "--timeout", "0")

@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.root, pytest.mark.skipif(not PROGRAM.exists(), reason=
 COPYRIGHT = "./usr/share/doc/shoal/copyright"
 UNPACK_S = 600.0
 """dpkg writes some thousand files one by one, and Python compiles them: minutes on a busy machine."""
-SHOALD = str(Path(sys.executable).parent / "shoald")
+SHOAL = str(Path(sys.executable).parent / "shoal")
 
 
 @pytest.fixture(scope="module")
@@ -47,14 +47,14 @@ def restart(machine: Machine) -> None:
 
 
 def test_a_service_from_its_installation_to_its_removal(machine: Machine) -> None:
-    assert "docker run" in machine.run(SHOALD, "install", "--docker-socket")
+    assert "docker run" in machine.run(SHOAL, "install", "--docker-socket")
     assert machine.run("docker", "run", "--rm", "busybox", "echo", "hi") == "hi\n"
     machine.run("docker", "run", "-d", "--name", "stays", "busybox", "sleep", "1000")
     began = machine.run("docker", "inspect", "-f", "{{.State.StartedAt}}", "stays")
 
     restart(machine)
     assert machine.run("docker", "inspect", "-f", "{{.State.StartedAt}}", "stays") == began
-    machine.run(SHOALD, "install")  # as after an upgrade
+    machine.run(SHOAL, "install")  # as after an upgrade
     assert machine.run("docker", "inspect", "-f", "{{.State.StartedAt}}", "stays") == began
     assert "root docker 660" in machine.run("stat", "-Lc", "%U %G %a", "/run/docker.sock", "/run/shoal/shoal.sock")
 
@@ -62,14 +62,16 @@ def test_a_service_from_its_installation_to_its_removal(machine: Machine) -> Non
     machine.power_on()
     assert machine.run("docker", "ps", "-a", "--format", "{{.Names}}") == "stays\n"
 
-    assert "/var/lib/shoal" in machine.run(SHOALD, "uninstall")
+    assert "/var/lib/shoal" in machine.run(SHOAL, "uninstall")
     assert "could not be found" in machine.ask("systemctl", "status", "shoald").stderr
     assert machine.ask("docker", "ps").returncode != 0
     assert machine.run("ls", "/var/lib/shoal/containers")
 
-    machine.run(SHOALD, "install", "--docker-socket")
+    machine.run(SHOAL, "install", "--docker-socket")
     machine.run("docker", "start", "stays")
-    assert "removed" in machine.run(SHOALD, "uninstall", "--purge")
+    assert "pass --yes" in machine.ask(SHOAL, "uninstall", "--purge").stderr
+    assert machine.run("docker", "ps", "--format", "{{.Names}}") == "stays\n"
+    assert "removed" in machine.run(SHOAL, "uninstall", "--purge", "--yes")
     assert "shoal0" not in machine.run("ip", "link")
     assert machine.run("ls", "/var/lib/shoal") == ""
 
@@ -78,13 +80,13 @@ def test_a_service_from_its_installation_to_its_removal(machine: Machine) -> Non
 def test_installation_in_the_place_of_dockerd(machine: Machine) -> None:
     machine.write("/var/lib/docker/engine-id", "dockerd's")
     machine.write("/etc/docker/daemon.json", "{}")
-    assert "holds dockerd's data" in machine.ask(SHOALD, "install", "--replace-docker").stderr
+    assert "holds dockerd's data" in machine.ask(SHOAL, "install", "--replace-docker").stderr
     machine.run("mv", "/var/lib/docker", "/var/lib/docker.old")
     machine.write("/etc/docker/daemon.json", '{"iptables": false}')
-    assert "iptables" in machine.ask(SHOALD, "install", "--replace-docker").stderr
+    assert "iptables" in machine.ask(SHOAL, "install", "--replace-docker").stderr
     assert machine.ask("ls", "/etc/shoal/replace-docker").returncode != 0, "a refusal changes nothing"
     machine.run("rm", "/etc/docker/daemon.json")
-    machine.run(SHOALD, "install", "--replace-docker")
+    machine.run(SHOAL, "install", "--replace-docker")
     run = ("docker", "run", "-d", "--stop-timeout=0", "busybox", "sh", "-c", "echo said | tee /f; sleep 1d")
     first = machine.run(*run).strip()
 
@@ -92,7 +94,7 @@ def test_installation_in_the_place_of_dockerd(machine: Machine) -> None:
     machine.write("/etc/docker/daemon.json", json.dumps(settings))
     machine.run("systemctl", "reset-failed", "docker")
     machine.run("systemctl", "restart", "docker")
-    machine.run(SHOALD, "install")  # as after an upgrade
+    machine.run(SHOAL, "install")  # as after an upgrade
     assert machine.run("systemctl", "is-active", "docker", "docker.socket") == "active\nactive\n"
     second = json.loads(machine.run("docker", "inspect", machine.run("docker", "create", "busybox", "true").strip()))[0]
     assert (second["HostConfig"]["LogConfig"]["Config"]["max-size"], second["Config"]["StopTimeout"]) == ("7m", 3)
@@ -107,19 +109,19 @@ def test_installation_in_the_place_of_dockerd(machine: Machine) -> None:
     assert json.loads(machine.run(*shipper, "cat", f"/logs/{first}/{first}-json.log"))["log"] == "said\n"
 
     machine.run("docker", "rm", "-f", first, second["Id"])
-    machine.run(SHOALD, "uninstall")
+    machine.run(SHOAL, "uninstall")
     left = "ls -d /var/lib/docker /etc/shoal/replace-docker /etc/systemd/system/docker.s* /sys/class/net/docker0"
     assert machine.ask("sh", "-c", left).stdout == ""
     assert machine.run("cat", "/var/lib/docker.old/engine-id") == "dockerd's"
-    machine.run(SHOALD, "install", "--docker-socket")
+    machine.run(SHOAL, "install", "--docker-socket")
     own = machine.run(*run).strip()
     assert "said" in machine.run(*shipper, "cat", f"/logs/{own}/{own}-json.log"), "also without --replace-docker"
     assert "docker0" not in machine.run("ip", "link")
-    machine.run(SHOALD, "uninstall", "--purge")
+    machine.run(SHOAL, "uninstall", "--purge", "--yes")
 
 
 def test_clients_fail_at_once_on_invalid_settings_and_work_after_a_repair(machine: Machine) -> None:
-    machine.run(SHOALD, "install", "--docker-socket")
+    machine.run(SHOAL, "install", "--docker-socket")
     machine.run("systemctl", "reset-failed", "shoald")  # the start just now doesn't count
     for _ in range(2):
         machine.write("/etc/shoal/daemon.json", '{"debug": tru}')
@@ -128,13 +130,13 @@ def test_clients_fail_at_once_on_invalid_settings_and_work_after_a_repair(machin
         machine.run("rm", "/etc/shoal/daemon.json")
         machine.run("systemctl", "restart", "shoald")
         machine.run("docker", "ps")
-    machine.run(SHOALD, "uninstall")
+    machine.run(SHOAL, "uninstall")
 
 
 def test_a_slice_as_the_cgroup_parent(machine: Machine) -> None:
     """tests/hosts has more, with cgroup v2."""
     machine.write("/run/systemd/system/app.slice", "[Slice]\nTasksMax=77\n")
-    machine.run(SHOALD, "install", "--docker-socket")
+    machine.run(SHOAL, "install", "--docker-socket")
     run = ("docker", "run", "-d", "--name=sliced", "--cgroup-parent=app-small.slice", "--stop-timeout=0")
     scope = f"docker-{machine.run(*run, 'busybox', 'sleep', '1000').strip()}.scope"
     machine.run("docker", "restart", "sliced")
@@ -147,14 +149,14 @@ def test_a_slice_as_the_cgroup_parent(machine: Machine) -> None:
         in machine.ask("docker", "run", "--rm", "--cgroup-parent=a--b.slice", "busybox").stderr
     )
     machine.run("docker", "rm", "-f", "sliced")
-    machine.run(SHOALD, "uninstall")
+    machine.run(SHOAL, "uninstall")
 
 
 def test_settings_that_change_while_a_container_runs(machine: Machine) -> None:
     crun = machine.run("sh", "-c", "command -v crun").strip()
     runtimes = {"second": {"path": crun, "runtimeArgs": ["--debug"]}}
     machine.write("/etc/shoal/daemon.json", json.dumps({"runtimes": runtimes}))
-    machine.run(SHOALD, "install", "--docker-socket")
+    machine.run(SHOAL, "install", "--docker-socket")
     assert "second" in machine.run("docker", "info", "-f", "{{json .Runtimes}}")
     machine.run("docker", "run", "-d", "--name", "other", "--runtime", "second", "busybox", "sleep", "1000")
     assert machine.run("sh", "-c", "ls /run/shoal/r/second/m").strip()
@@ -172,7 +174,7 @@ def test_settings_that_change_while_a_container_runs(machine: Machine) -> None:
     restart(machine)
     assert "plugin absent failed" in machine.ask("docker", "ps").stderr
     machine.run("rm", "/etc/shoal/daemon.json")
-    machine.run(SHOALD, "uninstall")
+    machine.run(SHOAL, "uninstall")
 
 
 def test_a_user_namespace_comes_and_goes_and_nothing_mixes(machine: Machine) -> None:
@@ -180,7 +182,7 @@ def test_a_user_namespace_comes_and_goes_and_nothing_mixes(machine: Machine) -> 
         machine.write("/etc/shoal/daemon.json", json.dumps(settings))
         restart(machine)
 
-    machine.run(SHOALD, "install", "--docker-socket")
+    machine.run(SHOAL, "install", "--docker-socket")
     machine.run("docker", "run", "-d", "--name=plain", "--restart=always", "-v=of-plain:/v", "busybox", "sleep", "1000")
 
     use({"userns-remap": "default"})
@@ -209,7 +211,7 @@ def test_a_user_namespace_comes_and_goes_and_nothing_mixes(machine: Machine) -> 
     machine.run("docker", "rm", "-f", "mapped")
     use({})
     machine.run("docker", "rm", "-f", "plain")
-    machine.run(SHOALD, "uninstall")
+    machine.run(SHOAL, "uninstall")
 
 
 ENDS = """
@@ -220,7 +222,7 @@ while :; do sleep 0.1; done
 
 def test_containers_stop_gracefully_at_host_shutdown(machine: Machine) -> None:
     machine.write("/etc/shoal/daemon.json", json.dumps({"shutdown-timeout": 4}))
-    machine.run(SHOALD, "install", "--docker-socket")
+    machine.run(SHOAL, "install", "--docker-socket")
     run = ("docker", "run", "-d", "-v", "kept:/v")
     machine.run(*run, "--name=ends", "--restart=unless-stopped", "--stop-signal=USR1", "busybox", "sh", "-c", ENDS)
     machine.run(
@@ -244,7 +246,7 @@ def test_containers_stop_gracefully_at_host_shutdown(machine: Machine) -> None:
     assert machine.run("docker", "inspect", "-f", "{{.State.ExitCode}}", "once") == "3\n"
     machine.run("docker", "rm", "-f", "ends", "deaf", "once", "stopped")
     machine.run("rm", "/etc/shoal/daemon.json")
-    machine.run(SHOALD, "uninstall")
+    machine.run(SHOAL, "uninstall")
 
 
 JUDGE = """
@@ -267,7 +269,7 @@ socketserver.ThreadingUnixStreamServer("/run/docker/plugins/judge.sock", Judge).
 def test_every_command_works_under_an_authorization_plugin_that_allows_it(machine: Machine) -> None:
     machine.run("systemd-run", "--unit=judge", "/usr/bin/python3", "-c", JUDGE)
     machine.write("/etc/shoal/daemon.json", json.dumps({"authorization-plugins": ["judge"]}))
-    machine.run(SHOALD, "install", "--docker-socket")
+    machine.run(SHOAL, "install", "--docker-socket")
     assert (
         "denied by plugin judge: no such name" in machine.ask("docker", "create", "--name=forbidden", "busybox").stderr
     )
@@ -281,11 +283,11 @@ def test_every_command_works_under_an_authorization_plugin_that_allows_it(machin
     assert "built" in machine.run("sh", "-c", f"export DOCKER_BUILDKIT=0; {script}")
     machine.run("docker", "rm", "-f", "runs", "used")
     machine.run("rm", "/etc/shoal/daemon.json")
-    machine.run(SHOALD, "uninstall")
+    machine.run(SHOAL, "uninstall")
 
 
 def test_an_installed_plugin_judges_requests(machine: Machine) -> None:
-    machine.run(SHOALD, "install", "--docker-socket")
+    machine.run(SHOAL, "install", "--docker-socket")
     interface = {"Types": ["docker.authz/1.0"], "Socket": "judge.sock"}
     settings = config(Interface=interface, Entrypoint=["/usr/bin/python3", "-c", JUDGE])
     machine.run("mkdir", "-p", "/srv/judge/rootfs")
@@ -300,7 +302,7 @@ def test_an_installed_plugin_judges_requests(machine: Machine) -> None:
     machine.run("rm", "/etc/shoal/daemon.json")
     restart(machine)
     machine.run("docker", "plugin", "rm", "-f", "acme/judge")
-    machine.run(SHOALD, "uninstall")
+    machine.run(SHOAL, "uninstall")
 
 
 @pytest.mark.timeout(1800)
@@ -325,7 +327,7 @@ def test_the_package_from_its_installation_to_its_removal(machine: Machine, tmp_
     assert machine.run("shoald", "--version").startswith(format_banner().removesuffix("-dirty"))
     assert commit() in machine.run("dpkg-query", "-W", "-f", "${Version}", "shoal")
     assert "Apache License" in machine.run("sh", "-c", f"dpkg-deb --fsys-tarfile {package} | tar -xO {COPYRIGHT}")
-    assert "docker run" in machine.run("shoald", "install", "--docker-socket")
+    assert "docker run" in machine.run("shoal", "install", "--docker-socket")
     machine.run("docker", "run", "-d", "--name", "stays", "busybox", "sleep", "1000")
     machine.run("dpkg", "-i", package, timeout_s=UNPACK_S)  # as an upgrade
     assert machine.run("docker", "ps", "--format", "{{.Names}}") == "stays\n"

@@ -60,7 +60,7 @@ def test_the_readme_installs_a_swarm_of_two_machines_and_removes_it(tmp_path: Pa
         assert answers(first) == answers(second) == (ROOT / "examples/hello/index.html").read_text()
 
         paste(second, SOCKET + "docker swarm leave --force; shoal uninstall")
-        paste(first, SOCKET + "docker swarm leave --force; .venv/bin/shoal uninstall --purge")
+        paste(first, SOCKET + "docker swarm leave --force; .venv/bin/shoal uninstall --purge --yes")
         for machine in (first, second):
             assert "shoal0" not in machine.run("ip", "link")
             assert machine.ask("sh", "-c", "ls /sys/fs/cgroup/*/shoal /sys/fs/cgroup/shoal").stdout == ""

@@ -1,4 +1,4 @@
-"""`shoald doctor` runs a real container, and leaves nothing behind."""
+"""`shoal doctor` runs a real container, and leaves nothing behind."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ exec crun "$@"
         assert objects(api) == before
 
         broken.rename(hold)
-        command = [*inside(api)[:-1], sys.executable, "-m", "daemon.main", "doctor", "-H", f"unix://{api.path}"]
+        command = [*inside(api)[:-1], sys.executable, "-m", "cli", "doctor", "-H", f"unix://{api.path}"]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
             until(lambda: objects(api)[0], what="the test container")
             process.send_signal(signal.SIGKILL)

@@ -237,7 +237,7 @@ async def test_the_page_explains_a_failure_and_offers_the_rollback_for_a_problem
     spec = api.ok("GET", "/services/notes_web")["Spec"]
     spec["Labels"]["note"] = "planned"
     api.ok("POST", f"{path}/lock", {"Token": "t", "Holder": "ci"})
-    api.ok("POST", f"{path}/revisions", {"Token": "t", "Services": [spec]})
+    api.ok("POST", f"{path}/revisions", {"Token": "t", "Data": {}, "Services": [spec]})
     api.ok("POST", f"{path}/result", {"Token": "t", "Result": "failed", "Failure": failure})
     api.ok("DELETE", f"{path}/lock", token="t")
 

@@ -18,9 +18,11 @@ from unittest import mock
 import pytest
 
 from cli.main import main
+from lab.paths import ROOT
 from tests.integration.shoald import running
 from tests.releases import V0_7_0, client_prefix, unpack
-from tests.support.deploy import SHOALD
+from tests.support import earlierclients
+from tests.support.deploy import SHOAL
 from tests.support.layouts import EDITS, Tree
 from tests.support.team import Clone
 from tests.support.typed import type_command
@@ -32,7 +34,7 @@ REMOTE = "--no-project-mounts"
 
 @pytest.fixture(scope="module")
 def api():
-    with running() as found:
+    with running(before=earlierclients.START, checkout=ROOT) as found:
         found.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
         yield found.at("1.44")
 
@@ -132,10 +134,10 @@ def compose(keys, top=""):
 
 
 def decline(clone, line):
-    return type_command(f"{SHOALD} {line}", "n\n", cwd=clone.directory, env=clone.environment)
+    return type_command(f"{SHOAL} {line}", "n\n", cwd=clone.directory, env=clone.environment)
 
 
-def test_a_person_is_asked_about_lost_files_and_added_variables_and_a_script_is_not(ann):
+def test_lost_files_and_added_variables_need_confirmation(ann):
     ann.commit(compose("env_file: web.env, volumes: ['./conf:/conf:ro']") | {"conf/index.html": "page"})
     ann.write({"web.env": "KEY=one\n", "conf/auth.conf": "deny"})
     ann.deploy()
@@ -146,8 +148,10 @@ def test_a_person_is_asked_about_lost_files_and_added_variables_and_a_script_is_
     bob.write({"web.env": "DEBUG=1\n"})
     assert "adds DEBUG" in decline(bob, "env import")
     assert "DEBUG" not in bob.env("ls")
-    bob.env("import")
-    output = bob.deploy()
+    assert "pass --yes" in bob.env("import", status=1)
+    bob.env("import", "--yes")
+    assert "pass --yes" in bob.deploy(status=1)
+    output = bob.deploy("--yes")
     assert "loses auth.conf" in output
     assert "DEBUG: bob@" in output
     assert "write .env:GEO" in bob.env("set", "GEO=1")
@@ -246,7 +250,7 @@ def old_client(tmp_path_factory):
     return client_prefix(release)
 
 
-def test_the_copies_of_release_0_7_0_are_compared_and_its_client_ignores_no_stored_file(ann, old_client):
+def test_the_copies_of_release_0_7_0_are_compared(ann, old_client):
     files = compose("secrets: [a, b], volumes: ['./conf:/conf:ro']", "secrets: {a: {file: a}, b: {file: conf/b}}")
     ann.commit(files | {"a": "ciphertext", "conf/.gitignore": "auth.conf"})
     ann.write({"conf/auth.conf": "deny", "conf/b": "revoked"})
@@ -263,22 +267,9 @@ def test_the_copies_of_release_0_7_0_are_compared_and_its_client_ignores_no_stor
 
     bob.write({"a": "real"})
     follow(bob, ".", "env", "import", "--stack=shop", "a")
-    assert "Use shoal 0.8.0" in ann.deploy(status=1)
     ann.env("set", "conf/b=rotated")
     assert "gets conf/b from this machine" in follow(ann, ".", "deploy")
     assert "does not get the stored a" in follow(ann, ".", "rollback", "shop", "1", "--dry-run")
-
-
-def test_a_new_value_for_a_secret_in_a_mounted_directory_keeps_the_client_of_release_0_7_0(ann, old_client):
-    ann.commit(compose("secrets: [key], volumes: ['./conf:/conf:ro']", "secrets: {key: {file: conf/key}}"))
-    ann.write({"conf/key": "first"})
-    ann.env("import")
-    ann.deploy()
-    ann.write({"conf/key": "second"})
-    ann.env("import", "conf/key")
-    ann.prefix = old_client
-    ann.deploy()
-    assert ann.docker("exec", ann.containers()["web"], "cat", "/run/secrets/key") == "second"
 
 
 @pytest.mark.parametrize("is_imported", [False, True])

@@ -1,4 +1,4 @@
-"""`shoald deploy` and `shoald run` with the real Compose and buildx, on a swarm of one node."""
+"""`shoal deploy` and `shoald run` with the real Compose and buildx, on a swarm of one node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import pytest
 from lab.paths import HTTP_TOOLS
 from tests.integration.shoald import Api, running
 from tests.integration.sshhost import PORT, SshHost
-from tests.support.deploy import SHOALD, Project
+from tests.support.deploy import SHOAL, Project
 from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.root
@@ -123,7 +123,7 @@ def test_an_app_is_built_deployed_and_updated(api: Api, project: Project) -> Non
 
 def test_only_the_planned_build_runs(project: Project) -> None:
     project.write({"compose.yaml": BUILT, "Dockerfile": "FROM busybox\nCOPY version /\n", "version": "main"})
-    command = [SHOALD, "deploy", "plan"]
+    command = [SHOAL, "deploy", "plan"]
     with subprocess.Popen(command, cwd=project.directory, env=project.environment, stdout=subprocess.DEVNULL) as first:
         try:
             job = until(lambda: project.docker("ps", "-qf", "name=plan_migr") or None, what="the job")
@@ -248,7 +248,7 @@ def test_an_unchanged_project_changes_nothing_and_old_secrets_are_removed(api: A
     assert len(names(api, "secrets")) == 3, "those of all revisions"
     project.docker("service", "rollback", "same_web")
     assert project.run("same_web", "--", "cat", "/run/secrets/key") == "second"
-    project.command("history", "--clear", "same")
+    project.command("history", "--clear", "--yes", "same")
     assert len(names(api, "secrets")) == 1
 
 
@@ -349,9 +349,9 @@ def test_run_with_a_terminal_large_streams_signals_and_errors(api: Api, project:
     assert shown == "b 7 /etc\n"
     assert project.shoald("run", "one_app", "--", "/missing").returncode == 127
     absent = project.shoald("run", "absent", "--", "true")
-    assert (absent.returncode, absent.stderr) == (125, b"shoald: service absent not found\n")
+    assert (absent.returncode, absent.stderr) == (125, b"shoal: service absent not found\n")
 
-    command = [SHOALD, "run", "one_app", "--", "sh", "-c", "echo up; sleep 1d"]
+    command = [SHOAL, "run", "one_app", "--", "sh", "-c", "echo up; sleep 1d"]
     with subprocess.Popen(command, env=project.environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == b"up\n"
@@ -361,7 +361,7 @@ def test_run_with_a_terminal_large_streams_signals_and_errors(api: Api, project:
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(ours, (31, 97))
     before = termios.tcgetattr(ours)
-    command = [SHOALD, "run", "one_app", "--", "sh"]
+    command = [SHOAL, "run", "one_app", "--", "sh"]
     with subprocess.Popen(command, env=project.environment, stdin=theirs, stdout=theirs) as shell:
         os.write(ours, b'until [ "$(stty size)" = "31 97" ]; do :; done; echo $((6 * 7))!; exit 5\n')
         seen = b""

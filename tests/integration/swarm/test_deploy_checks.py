@@ -82,7 +82,7 @@ def test_deploy_reports_mistakes_that_the_file_and_the_host_show(project):
     assert "cpu_shares" not in project.deploy("s")
 
     for name in ("app", "s_app"):
-        assert "run shoald deploy s app" in project.deploy(name, status=1)
+        assert "run shoal deploy s app" in project.deploy(name, status=1)
 
     (project.directory / ".env").unlink()
     printed = project.deploy("s", status=1)

@@ -9,14 +9,22 @@ import subprocess
 import pytest
 
 from api.types.volumelocations import LOCATION_LABEL
+from lab.paths import ROOT
 from tests.integration.shoald import running
 from tests.integration.swarm import test_deploy_history
-from tests.releases import V0_2_0, V0_3_1, V0_4_0, unpack
-from tests.support.deploy import Project
+from tests.releases import V0_2_0, V0_3_1, unpack
+from tests.support import earlierclients
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
-api, project = test_deploy_history.api, test_deploy_history.project
+project = test_deploy_history.project
+
+
+@pytest.fixture(scope="module")
+def api():
+    with running(before=earlierclients.START, checkout=ROOT) as found:
+        found.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+        yield found.at("1.44")
 
 
 def write_file(project, **services):
@@ -180,18 +188,6 @@ def test_a_backup_reports_its_own_run_after_a_replica_was_removed(project, tmp_p
     assert "restored snapshot" in project.command("volume", "restore", "bk_web"), "the only slot is the default"
     shutil.rmtree(repository)
     assert "the backup of bk_web.1 failed" in project.command("volume", "backup", "bk_web", status=1)
-
-
-def test_a_daemon_of_the_last_release_gets_no_stack_with_data(tmp_path):
-    (tree := tmp_path / "tree").mkdir()
-    unpack(V0_4_0, tree)
-    with running(checkout=tree) as old:
-        old.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
-        project = Project(old, tmp_path)
-        write_file(project, web={})
-        project.deploy("old")
-        write_file(project, web={"volumes": ["data:/data"]})
-        assert "Run shoal node upgrade" in project.deploy("old", status=1)
 
 
 @pytest.fixture

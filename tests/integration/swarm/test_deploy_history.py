@@ -12,8 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.shoald import Api, running
-from tests.releases import V0_2_0, unpack
-from tests.support.deploy import SHOALD, Project
+from tests.support.deploy import SHOAL, Project
 from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.root
@@ -74,7 +73,7 @@ def results(project: Project, stack: str) -> list[str]:
 @contextlib.contextmanager
 def deploying(project: Project, stack: str, **variables: str) -> Iterator[subprocess.Popen[str]]:
     with subprocess.Popen(
-        [SHOALD, "deploy", stack],
+        [SHOAL, "deploy", stack],
         cwd=project.directory,
         env=project.environment | variables,
         stdout=subprocess.PIPE,
@@ -178,21 +177,8 @@ def test_atomic_removes_a_first_deployment_and_restores_pruned_services(api: Api
     project.environment |= {"VERSION": "2", "COMMAND": "false"}
     project.deploy("--atomic", "--prune", "new", status=1)
     assert versions(api) == {"admin": "1", "api": "1", "web": "1"}
-    project.command("history", "--clear", "new")
+    project.command("history", "--clear", "--yes", "new")
     assert "has no history" in project.command("rollback", "new", status=1)
-
-
-def test_a_daemon_before_the_last_release_is_refused(tmp_path: Path) -> None:
-    (tree := tmp_path / "tree").mkdir()
-    unpack(V0_2_0, tree)
-    with running(checkout=tree) as old:
-        old.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
-        project = Project(old, tmp_path)
-        project.write({"compose.yaml": RELEASE})
-        project.environment["VERSION"] = "1"
-        for command in ("deploy", "rollback"):
-            assert "nothing was changed: a manager runs a release before" in project.command(command, "old", status=1)
-        assert old.ok("GET", "/services") == []
 
 
 def test_a_cleared_history_keeps_no_leaked_secret(api: Api, project: Project) -> None:
@@ -204,7 +190,7 @@ def test_a_cleared_history_keeps_no_leaked_secret(api: Api, project: Project) ->
     (leaked,) = api.ok("GET", "/secrets")
     project.write({"key": "new"})
     project.deploy("leak")
-    project.command("history", "--clear", "leak")
+    project.command("history", "--clear", "--yes", "leak")
     assert leaked["ID"] not in [secret["ID"] for secret in api.ok("GET", "/secrets")]
     assert "PreviousSpec" not in api.ok("GET", "/services/leak_app")
     assert project.run("leak_app", "--", "cat", "/run/secrets/key") == "new"

@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.swarm import test_deploy_history
 from tests.integration.swarm.test_deploy_data import write_file
-from tests.support.deploy import SHOALD
+from tests.support.deploy import SHOAL
 
 pytestmark = pytest.mark.root
 api, project = test_deploy_history.api, test_deploy_history.project
@@ -17,7 +17,7 @@ REMOTE = "--no-project-mounts"
 
 
 def run_printed(project, command):
-    script = f'shoal() {{ {SHOALD} "$@"; }}; {command}'
+    script = f'shoal() {{ {SHOAL} "$@"; }}; {command}'
     options = {"cwd": project.directory, "env": project.environment, "capture_output": True, "timeout": 120}
     done = subprocess.run(["bash", "-o", "pipefail", "-c", script], check=False, stdin=subprocess.DEVNULL, **options)
     assert done.returncode == 0, done

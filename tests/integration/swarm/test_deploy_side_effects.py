@@ -147,7 +147,7 @@ def test_the_secret_of_a_kept_revision_can_be_removed(api: Api, project: Project
     if way_out == "stack rm":
         project.docker("stack", "rm", "s")
     else:
-        project.command("history", "--clear", "s")
+        project.command("history", "--clear", "--yes", "s")
     names = [secret["Spec"]["Name"] for secret in api.ok("GET", "/secrets")]
     assert old not in names
     assert len(names) == (0 if way_out == "stack rm" else 1)

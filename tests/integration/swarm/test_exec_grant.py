@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from tests.integration.shoald import running
-from tests.support.deploy import SHOALD, Project
+from tests.support.deploy import SHOAL, Project
 from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(900)]
@@ -55,7 +55,7 @@ def team(tmp_path):
 
 def start(project, *words):
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    return subprocess.Popen([*project.prefix, SHOALD, *words], cwd=project.directory, env=project.environment, **pipes)
+    return subprocess.Popen([*project.prefix, SHOAL, *words], cwd=project.directory, env=project.environment, **pipes)
 
 
 def test_a_developer_works_in_the_stack_until_the_grant_is_removed(team):

@@ -202,7 +202,7 @@ def test_a_volume_is_restored(laptop, tmp_path):
         laptop.run("exec", "shop_db", "--", "sh", "-c", f"echo {text} >/data/row")
         laptop.run("volume", "backup", "shop_db")
     laptop.run("exec", "shop_db", "--", "rm", "/data/row")
-    assert HOST.encode() in laptop.run("volume", "restore", "shop_db", "--replace").stderr
+    assert HOST.encode() in laptop.run("volume", "restore", "shop_db", "--replace", "--yes").stderr
     until(
         lambda: laptop.api.ok("GET", "/swarm/status?service=shop_db")[0]["RunningTasks"] or None,
         what="db",

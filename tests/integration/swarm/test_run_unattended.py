@@ -12,7 +12,7 @@ import threading
 import pytest
 
 from tests.integration.shoald import running
-from tests.support.deploy import SHOALD, Project
+from tests.support.deploy import SHOAL, Project
 from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.root
@@ -78,7 +78,7 @@ def relay(project, tmp_path_factory):
 
 def start(project, *words, stdin=subprocess.DEVNULL):
     pipes = {"stdin": stdin, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    return subprocess.Popen([SHOALD, "run", *words], env=project.environment, text=True, **pipes)
+    return subprocess.Popen([SHOAL, "run", *words], env=project.environment, text=True, **pipes)
 
 
 def services(project):

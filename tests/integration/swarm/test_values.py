@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.shoald import running
 from tests.releases import V0_6_0, client_prefix, unpack
-from tests.support.deploy import SHOALD
+from tests.support.deploy import SHOAL
 from tests.support.team import Clone
 from tests.support.users import SHA512
 from tests.support.waiting import DEADLINE_S, until
@@ -132,7 +132,7 @@ def test_a_failed_set_is_undone_and_a_rollback_keeps_the_present_values(shop):
     variables = shop.variables("web")
     assert (variables["API_KEY"], variables["VERSION"]) == ("two", "1")
 
-    shop.command("history", "--clear")
+    shop.command("history", "--clear", "--yes")
     assert "no earlier values" in shop.env("get", "API_KEY", "--previous", status=1)
     shop.env("set", "API_KEY=four")
     assert shop.variables("web")["API_KEY"] == "four"
@@ -175,14 +175,14 @@ def test_a_failed_job_holds_back_each_set_and_passwords_are_reported_as_they_are
 
     ann.env("set", f"admins.txt={eve}")
     assert "has only set admins.txt, which stays" in ann.command("rollback", status=1)
-    ann.command("history", "--clear")
+    ann.command("history", "--clear", "--yes")
     ann.deploy("--dry-run")  # the job's spec still has the value that has failed
 
 
 def test_a_deployment_does_not_undo_a_value_that_was_set_by_hand(shop):
     shop.docker("service", "update", "--env-add=API_KEY=rotated", "shop_web")
     assert "shoal env set API_KEY" in shop.deploy(status=1)
-    shop.command("history", "--clear")
+    shop.command("history", "--clear", "--yes")
     assert "shoal env set API_KEY" in shop.deploy(status=1)
     before = shop.containers()
     shop.env("set", "API_KEY=rotated")
@@ -235,7 +235,7 @@ def test_bad_input_changes_nothing(ann):
 
 
 def test_values_are_exported_kept_by_rm_and_cleared_only_with_consent(shop, tmp_path):
-    shop.command("rm", "shop")
+    shop.command("rm", "shop", "--yes")
     bob = shop.clone("bob")
     bob.env("export", ".")
     assert {name: (bob.directory / name).read_text() for name in PRIVATE} == PRIVATE
@@ -314,16 +314,15 @@ def test_an_override_is_recorded_only_if_the_stack_has_its_settings(ann, is_live
     assert ("compose.override.yaml is missing" in ann.clone("bob").deploy("--dry-run", status=is_live)) == is_live
 
 
-def test_the_last_release_cannot_replace_stored_values(shop, tmp_path):
+def test_an_outdated_client_cannot_replace_stored_values(shop, tmp_path):
     (tree := tmp_path / "tree").mkdir()
     unpack(V0_6_0, tree)
     shop.env("set", "API_KEY=two")
     before = shop.containers()
     shop.prefix = client_prefix(tree)
     for command in ("deploy", "rollback"):
-        assert "Use shoal 0.7.0 or later" in shop.command(command, status=1)
+        assert "this client is too old" in shop.command(command, status=1)
     assert shop.containers() == before
-    shop.deploy("preview")
     shop.prefix = []
 
 
@@ -391,7 +390,7 @@ def test_a_restoration_undoes_an_interrupted_change_of_a_secret_before_it(ann, w
     ann.write(PRIVATE)
     ann.deploy()
     ann.env("import")
-    command = [SHOALD, "env", "set", "token.bin=hang"]
+    command = [SHOAL, "env", "set", "token.bin=hang"]
     with subprocess.Popen(command, cwd=ann.directory, env=ann.environment, stderr=subprocess.PIPE) as client:
         until(lambda: ann.api.ok("GET", "/services/shop_worker").get("UpdateStatus"), what="the update")
         client.send_signal(signal.SIGINT)

@@ -1,4 +1,4 @@
-"""Both sides of a copy in a process that runs the code of release 0.4.0 or 0.5.0."""
+"""Both sides of a copy in a process that runs the code of the last release."""
 
 import asyncio
 import socket

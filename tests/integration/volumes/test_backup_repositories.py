@@ -1,4 +1,4 @@
-"""`shoald volume` on a host without a swarm, against real SFTP and S3 servers."""
+"""`shoal volume` on a host without a swarm, against real SFTP and S3 servers."""
 
 import base64
 import contextlib
@@ -25,7 +25,7 @@ S3_CREDENTIALS = "RESTIC_PASSWORD=secret\nAWS_ACCESS_KEY_ID=user\nAWS_SECRET_ACC
 
 
 def volume(api, *words):
-    argv = [sys.executable, "-m", "daemon.main", "volume", *map(str, words), "-H", f"unix://{api.path}"]
+    argv = [sys.executable, "-m", "cli", "volume", *map(str, words), "-H", f"unix://{api.path}"]
     return subprocess.run(argv, capture_output=True, text=True, cwd=ROOT, check=False)
 
 
@@ -66,7 +66,7 @@ def test_a_volume_of_a_stopped_container_is_replaced_and_stays_in_use(tmp_path):
         body = {"Image": "busybox", "Cmd": ["sleep", "1d"], "HostConfig": {"Binds": ["data:/data"]}}
         container = api.ok("POST", "/containers/create", body)["Id"]
         api.ok("POST", f"/containers/{container}/start")
-        restore = ("restore", "shop", "--replace", "--repository", repository, "--credentials", credentials)
+        restore = ("restore", "shop", "--replace", "--yes", "--repository", repository, "--credentials", credentials)
         assert "uses the volume" in volume(api, *restore).stderr
         api.ok("POST", f"/containers/{container}/kill")
         api.ok("POST", f"/containers/{container}/wait")

@@ -124,7 +124,7 @@ async def test_another_volume_with_the_name_is_not_overwritten_and_an_unwanted_s
 
 
 async def test_only_a_removal_by_name_takes_a_claimed_volume_and_it_is_remembered(tmp_path):
-    """Also an anonymous volume, which `shoald deploy` can make the data of a service."""
+    """Also an anonymous volume, which `shoal deploy` can make the data of a service."""
     async with node_in(tmp_path) as node:
         store = node.local.store
         record = store.find((await store.ensure("", "", {}, {})).name)

@@ -2,26 +2,19 @@
 
 import asyncio
 import os
-import socket
 import stat
 import subprocess
-import sys
-from contextlib import asynccontextmanager, closing
 
 import pytest
 
-from api.errors import Conflict, Internal, Unavailable
-from api.rpc.server import Subject
-from api.types.volumeorders import ServeOrder
-from api.types.volumepeers import Mode, PassRequest
+from api.errors import Internal, Unavailable
+from api.types.volumepeers import Mode
 from base.clock import NS
 from tests.integration.volumes.copies import describe_tree, mounted, node_in, replica_of, volume
-from tests.releases import V0_2_0, unpack
 from worker.peers.stream import PeerStream
 from worker.volumes import replica as replicas
 from worker.volumes import rsync, sandbox, watchdog
-from worker.volumes.replica import Replica
-from worker.volumes.source import CLOCK_SLACK_NS, Source
+from worker.volumes.source import CLOCK_SLACK_NS
 
 pytestmark = pytest.mark.root
 
@@ -234,44 +227,3 @@ async def main(role, root, descriptor):
 
 asyncio.run(main(sys.argv[1], Path(sys.argv[2]), int(sys.argv[3])))
 """
-
-
-@pytest.mark.parametrize("role", ["source", "target"])
-async def test_a_copy_with_a_node_of_release_0_2_0_is_refused(node, tmp_path, role):
-    (tree := tmp_path / "release").mkdir()
-    unpack(V0_2_0, tree)
-    (old := tmp_path / "old").mkdir()
-    source = old / "volumes/data/_data" if role == "source" else await volume(node)
-    source.mkdir(parents=True, exist_ok=True)
-    (source / "file").write_bytes(b"AAAAAAAA")
-    ours, theirs = socket.socketpair()
-    with theirs:
-        process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-c", OLD_NODE, role, old, str(theirs.fileno())),
-            cwd=tree, pass_fds=[theirs.fileno()], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-        )  # fmt: skip
-    reader, writer = await asyncio.open_connection(sock=ours)
-    stream = PeerStream(reader, writer, Subject("", "", ""))
-
-    @asynccontextmanager
-    async def connect():
-        yield stream
-
-    replica, served = Replica(old / "copy", "copy", connect, (0, 0)), Source(node.local)
-
-    async def run_pass(mode):
-        if role == "source":
-            await replica.run_pass(mode)
-        else:
-            process.stdin.write(f"{mode.value}\n".encode())
-            order = ServeOrder(id="copy", peer="", volumes=["data"], final=True)
-            await served.serve_pass(stream, await stream.receive(PassRequest), order)
-
-    with closing(writer):
-        try:
-            with pytest.raises(Conflict, match="release is too old"):
-                await run_pass(Mode.LIVE)
-        finally:
-            process.kill()
-            await process.communicate()
-    assert (source / "file").read_bytes() == b"AAAAAAAA"

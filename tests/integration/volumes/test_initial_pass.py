@@ -9,17 +9,14 @@ from contextlib import asynccontextmanager
 import pytest
 
 from api.errors import Internal, Unavailable
-from api.types.volumeorders import ServeOrder
-from api.types.volumepeers import Mode, PassRequest
+from api.types.volumepeers import Mode
 from tests.integration.volumes.copies import ACL, describe_tree, fill, mounted, replica_of, volume
-from tests.integration.volumes.earlierpeer import earlier_peer
-from tests.releases import V0_5_0, unpack
 from tests.support.waiting import DEADLINE_S
 from worker.volumes import filesystems, indexes, rsync, sandbox, watchdog
 from worker.volumes import replica as replicas
 from worker.volumes.checksums.main import VOLUME
 from worker.volumes.replica import Replica
-from worker.volumes.source import CLOCK_SLACK_NS, Source
+from worker.volumes.source import CLOCK_SLACK_NS
 
 pytestmark = pytest.mark.root
 
@@ -216,24 +213,3 @@ async def test_a_source_that_reads_for_longer_than_rsync_runs_has_not_stalled(no
     await replica.converge()
     assert not (source / "wait").exists()
     await finish(replica, source)
-
-
-async def test_copies_to_and_from_release_0_5_0_use_ordinary_passes(node, tmp_path):
-    (release := tmp_path / "release").mkdir()
-    unpack(V0_5_0, release)
-    source, served = await volume(node), Source(node.local)
-    order = ServeOrder(id="copy", peer="", volumes=["data"], final=True)
-    fill(source)
-    async with earlier_peer(release, tmp_path / "old", source) as (process, stream):
-
-        @asynccontextmanager
-        async def take_turns():
-            yield stream
-            await served.serve_pass(stream, await stream.receive(PassRequest), order)
-            assert await process.stdout.readline()
-
-        process.stdin.write(b"live\nlive\nfinal\n")
-        from_old = Replica(tmp_path / "from-old", "copy", take_turns, (0, 0))
-        await from_old.converge()
-        await finish(from_old, source)
-    assert describe_tree(tmp_path / "old/copy/data") == describe_tree(source)

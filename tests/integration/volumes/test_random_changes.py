@@ -14,7 +14,7 @@ from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Mode, PassRequest
 from tests.integration.volumes.copies import ACL, describe_tree, replica_of, volume
 from tests.integration.volumes.earlierpeer import earlier_peer
-from tests.releases import V0_4_0, unpack
+from tests.releases import RELEASES, unpack
 from worker.peers.stream import PeerStream
 from worker.volumes.replica import Replica
 from worker.volumes.source import CLOCK_SLACK_NS, Source
@@ -211,9 +211,19 @@ async def test_changes_during_an_initial_pass_are_copied(node, caplog, monkeypat
     assert not caplog.records, "a pass needed a repair"
 
 
-async def test_few_changes_give_the_same_copy_as_passes_to_and_from_release_0_4_0(node, caplog, rsync, tmp_path):
+async def test_the_digest_of_a_volume_is_the_one_that_earlier_backups_have_stored(node):
+    source, replica = await volume(node), replica_of(node, final=True)
+    (source / "directory").mkdir()
+    (source / "directory/small").write_text("content")
+    (source / "large").write_bytes(bytes(range(256)) * 40_000)
+    (source / "link").symlink_to("large")
+    await replica.run_pass(Mode.FINAL)
+    assert replica.summaries["data"].digest == "3c01f02b17a9d4662fba4a9d42c94160be85016a111baae223b32133cfe78d5f"
+
+
+async def test_few_changes_give_the_same_copy_as_passes_to_and_from_the_last_release(node, caplog, rsync, tmp_path):
     (release := tmp_path / "release").mkdir()
-    unpack(V0_4_0, release)
+    unpack(RELEASES[0], release)
     source, replica, served = await volume(node), replica_of(node, final=True), Source(node.local)
     order = ServeOrder(id="copy", peer="", volumes=["data"], final=True)
     program = Program(source, rsync)

@@ -10,7 +10,6 @@ import json
 import sys
 from dataclasses import replace
 
-from tests.simulation.system import oldclient
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.containers import DATA_PATH, ROWS
 from tests.simulation.system.datasteps import problems_about_data
@@ -29,9 +28,9 @@ def case(function):
     return function
 
 
-async def _deploy(user, *services, options=(), status=0, **client):
+async def _deploy(user, *services, options=(), status=0):
     user.world.project = Project((WEB, *services))
-    command = await user.deploy(*options, **client)
+    command = await user.deploy(*options)
     assert command.status == status, command.output
     return command.output
 
@@ -88,6 +87,8 @@ async def the_volume_that_was_left_stays_behind_and_can_be_removed(user):
     assert [host for host in world.hosts.values() if "shop_data" in host.volume_names()] == [first]
     await world.docker("volume", "prune", "--all", "--force", host=first)
     assert await _all_problems(world) == []
+    assert "pass --yes" in (await world.shoal("volume", "rm", "shop_data")).output
+    assert "shop_data" in first.volume_names()
     command = await world.shoal("volume", "rm", "shop_data", "--yes")
     assert command.status == 0, command.output
     await world.sleep(70)
@@ -207,9 +208,6 @@ async def a_rename_by_another_client_never_gets_two_writers(user):
     await world.sleep(30)
     renamed = replace(database, name="pg")
     assert "shop_db is not in the file, and still writes" in await _deploy(user, renamed, status=1)
-    old_client = oldclient.load(world.directory)
-    if old_client is not None:
-        await _deploy(user, renamed, status=1, client=old_client)
     await _deploy(user, renamed, options=["--prune"])
     assert [container.service for container in world.containers() if container.role == "db"] == ["shop_pg"]
 
@@ -288,10 +286,6 @@ async def a_service_with_a_lost_node_can_stop_but_does_not_return_empty(user):
     assert "shop_data was on a node that has left the swarm" in await _deploy(user, database, status=1)
     await _deploy(user, database, options=["--allow-empty-volumes=shop_data"])
     assert _volumes(world) == ["shop_data"]
-
-
-WITH_OLD_CLIENT = {a_rename_by_another_client_never_gets_two_writers}
-"""These cases leave out the steps of the client of 0.4.0 in a checkout without that release."""
 
 
 def main(name):

@@ -10,7 +10,6 @@ import re
 import sys
 from dataclasses import dataclass, replace
 
-from tests.simulation.system import oldclient
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.containers import ROWS
 from tests.simulation.system.datasteps import problems_about_data
@@ -38,9 +37,9 @@ def case(function):
     return function
 
 
-async def _deploy(user, database, *options, status=0, **client):
+async def _deploy(user, database, *options, status=0):
     user.world.project = Project((Service("web", "web"), database))
-    command = await user.deploy("--prune", *options, **client)
+    command = await user.deploy("--prune", *options)
     assert command.status == status, command.output
     return command.output
 
@@ -160,23 +159,6 @@ async def what_a_second_replica_has_written_stays_a_fault(user):
     assert list((await problems_about_data(world)).values()) == [what]
     await second.daemon.spawn(second.engine.volumes.remove("shop_data"))
     await world.sleep(90)
-    assert not await problems_about_data(world)
-
-
-@case
-async def a_client_of_0_4_0_can_return_to_the_volume_that_was_left(user):
-    world = user.world
-    old_client = oldclient.load(world.directory)
-    if old_client is None:
-        return
-    await _deploy(user, DB)
-    await _deploy(user, UPGRADED, "--allow-empty-volumes=shop_data18")
-    await world.sleep(30)
-    await _deploy(user, DB, "--allow-empty-volumes", client=old_client)
-    await world.sleep(30)
-    what = "shop_db has volume shop_data at /data, but its data is in volume shop_data18"
-    assert list((await problems_about_data(world)).values()) == [what]
-    await _deploy(user, DB, "--return-to-data=shop_data")
     assert not await problems_about_data(world)
 
 

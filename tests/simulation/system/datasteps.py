@@ -8,7 +8,6 @@ import json
 import re
 from dataclasses import replace
 
-from tests.simulation.system import oldclient
 from tests.simulation.system.containers import DATA_PATH
 from tests.simulation.system.project import ANONYMOUS, EXTERNAL, STACK, Service
 from tests.simulation.system.steps import PLAIN_IMAGE, step
@@ -58,16 +57,6 @@ def _edit(world, text, *services):
     world.note(f"# edit the file: {text}")
 
 
-def _any_client(user, rng):
-    """The options that choose today's client, or that of 0.4.0."""
-    main = oldclient.load(user.world.directory) if rng.random() < 0.4 else None
-    if main is None:
-        return {}
-    user.replayable = False
-    user.world.note("# with the client of release 0.4.0")
-    return {"client": main}
-
-
 async def _running_database(user, rng):
     """One with a named volume of the stack, and one replica. None unless all is well."""
     databases = [found for found in user.world.project.with_role("db") if found.volume != ANONYMOUS]
@@ -80,9 +69,9 @@ async def _running_database(user, rng):
 
 
 @step(3, since=SINCE)
-async def deploy_with_any_client(user, rng):
+async def deploy_unchanged_file(user, rng):
     async with harmless(user, "an unchanged file"):
-        await user.deploy(**_any_client(user, rng))
+        await user.deploy()
 
 
 @step(2, since=SINCE)
@@ -91,7 +80,7 @@ async def toggle_time_zone(user, rng):
     async with harmless(user, "a mount of the time zone"):
         services = [replace(service, has_time_zone=rng.random() < 0.7) for service in world.project.services]
         _edit(world, "some services mount /etc/localtime", *services)
-        await user.deploy(**_any_client(user, rng))
+        await user.deploy()
 
 
 @step(3, since=SINCE)
@@ -108,7 +97,7 @@ async def share_uploads(user, rng):
                 *world.project.services,
                 *added,
             )
-            await user.deploy(**_any_client(user, rng))
+            await user.deploy()
         user.scaled = True
         await world.docker("service", "scale", "--detach", f"{rng.choice(pair).full_name}=2")
 

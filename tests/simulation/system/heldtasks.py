@@ -7,16 +7,11 @@ import asyncio
 import sys
 from dataclasses import replace
 
-from msgspec import structs
-
-from api.types.objects import Task
-from manager.store.transitions import Component
 from tests.simulation.system import behaviors, lastingfaults, visitors
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.degraded import SEED_WITH_A_WORKER, deploy, record_outage, serving_settings, start_with
 from tests.simulation.system.project import STACK, Service
 from tests.simulation.system.verdicts import ALLOW, record_failures, request
-from worker.agent import tasks as agent_tasks
 
 WEB = Service("web", "web", setting=1, node="w1")
 BROKEN = replace(WEB, setting=2, fails=visitors.WITH_500)
@@ -219,46 +214,6 @@ async def a_hot_fix_a_rollback_and_a_restart_are_not_held(user):
     began_s = world.now_s
     await deploy(user, replace(BROKEN, setting=3))  # the first attempt at a fix
     assert (serving_settings(world, WEB), world.now_s - began_s < 20) == ({"3"}, True)
-    await deploy(user, WEB)
-
-
-# --- release 0.8.0 ----------------------------------------------------------------------------------------------------
-
-
-@case
-async def a_node_of_release_0_8_0_holds_nothing_and_the_addresses_decide(user):
-    class ControllerOfOldNode(agent_tasks.Controller):
-        """It drops the field that it does not know."""
-
-        def __init__(self, task, *arguments):
-            super().__init__(structs.replace(task, response_check=None), *arguments)
-
-        def update(self, task):
-            super().update(structs.replace(task, response_check=None))
-
-    agent_tasks.Controller = ControllerOfOldNode
-    await start_with(user, WEB)
-    await deploy_unnoticed(user, replace(WEB, setting=2))
-    output = await deploy(user, replace(BROKEN, setting=3), status=1)
-    assert "worked before it" in output, output
-    assert (request(user.world), serving_settings(user.world, WEB)) == (200, {"2"})
-
-
-@case
-async def a_leader_of_release_0_8_0_releases_a_held_task(user):
-    def drop_checks(batch):
-        for task in batch.view.all(Task):
-            if task.response_check is not None:
-                batch.put(structs.replace(task, response_check=None))
-
-    world = user.world
-    await start_with(user, WEB)
-    await deploy(user, BROKEN, options=["--detach"])
-    await world.sleep(10)
-    leader = world.leader()
-    await leader.daemon.spawn(leader.swarm.manager().store.update(Component.MANAGER, drop_checks))
-    await world.sleep(30)
-    assert (request(world), await update_state(world)) == (500, "completed")
     await deploy(user, WEB)
 
 

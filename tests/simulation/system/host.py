@@ -9,6 +9,8 @@ import shutil
 from functools import partial
 from types import SimpleNamespace
 
+from aiohttp import web
+
 from api.server.app import App
 from api.server.http import Route, reply
 from api.server.routers import (
@@ -37,6 +39,7 @@ from api.types.system import SystemInfo
 from base import taskhealth
 from base.clock import NS, SystemClock
 from base.supervise import OnFailure
+from daemon import VERSION
 from daemon.config.settings import Config
 from daemon.enginedb import engine_records
 from daemon.networks import Networks as NetworkApi
@@ -198,6 +201,8 @@ class Host(Computer):
 
         return [
             Route("GET", "/info", info),
+            Route("GET", "/version", _version),
+            Route("GET", "/build/key", _no_build_key),
             *container.routes(self.containers),
             *image.routes(engine.images),
             *network.routes(networks, self.containers),
@@ -231,6 +236,15 @@ class Host(Computer):
             level=LEVEL,
             wireguard=self.networks.wireguard_report(),
         )
+
+
+async def _version(request):
+    return web.json_response({"Components": [{"Name": "Shoal", "Version": VERSION}]})
+
+
+async def _no_build_key(request):
+    """The simulated builds have no cache."""
+    return web.json_response({})
 
 
 def _service_routes(cluster, networks, images):

@@ -29,7 +29,7 @@ import worker.volumes.programs
 import worker.volumes.rsync
 from api.types.usage import NodeUsage
 from base import diskerrors, taskhealth
-from tests.simulation.system import client, judges, leader, programs, virtual
+from tests.simulation.system import client, leader, programs, virtual
 from tests.simulation.system.host import Host
 from tests.simulation.system.loop import Thread, current_process
 from tests.simulation.system.network import Stream
@@ -52,8 +52,17 @@ def install(world):
     _disks()
     _network(world)
     _programs(world)
-    judges.install(world)
+    _terminal(world)
     leader.install(world)
+
+
+def _terminal(world):
+    """The user has a terminal, and confirms each step, unless a case says otherwise."""
+    with contextlib.suppress(ImportError):  # release 0.3.1, against which the checkers are tried
+        from cli import prompt
+
+        prompt.has_terminal = lambda: world.answer is not None
+        prompt.ask = lambda question: world.questions.append(question) or world.answer()
 
 
 def _replace_everywhere(original, replacement):

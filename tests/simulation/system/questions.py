@@ -5,13 +5,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import sys
 from dataclasses import replace
-from unittest.mock import patch
 
-from cli import prompt
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.datacopies import DB, UPGRADED, _database, _deploy, _shoal
 from tests.simulation.system.directories import SEED
@@ -23,18 +20,6 @@ CASES = {}
 def case(function):
     CASES[function.__name__] = function
     return function
-
-
-@contextlib.contextmanager
-def person(answer):
-    """The simulation has no terminal. `answer` is called for each question."""
-    with (
-        patch.object(prompt, "is_typed_by_person", lambda: True),
-        patch.object(prompt, "confirm", answer),
-        patch.object(sys, "stdin") as stdin,
-    ):
-        stdin.isatty.return_value = True
-        yield
 
 
 def _later_write(world):
@@ -72,11 +57,10 @@ def _interrupt_at(wanted):
 
 
 @case
-async def the_commands_of_the_manual_of_0_7_0_run_without_a_terminal_and_their_ways_back_work(user):
+async def the_ways_back_of_the_commands_work(user):
     world = user.world
     await _start_with_backup(user)
     output = await _switch(user, "shoal volume restore shop_db --replace")
-    assert "Plan:" not in output
     assert not _later_write(world).exists()
     way_back = _way_back(output)
     assert way_back in " ".join((await _shoal(world, "alerts")).split())
@@ -111,7 +95,7 @@ async def a_removal_with_volumes_ends_with_the_copies_that_stay(user):
 
 
 @case
-async def a_person_is_asked_and_a_dry_run_changes_nothing(user):
+async def nothing_changes_without_a_terminal_after_a_no_or_in_a_dry_run(user):
     world = user.world
     await _start_with_backup(user)
     await _shoal(world, "volume", "restore", "shop_db", "--to", "copy")
@@ -126,18 +110,19 @@ async def a_person_is_asked_and_a_dry_run_changes_nothing(user):
         "history --clear shop",
         "rm shop",
     ):
-        with person(lambda: False):
+        for world.answer in (None, lambda: False):
             output = await _shoal(world, *line.split(), status=1)
             assert re.search(r"Plan:\n  \w.*nothing was changed", output, re.DOTALL), output
+            assert ("pass --yes" in output) == (world.answer is None), output
             await _shoal(world, *line.split(), "--dry-run")
         await _shoal(world, *line.split(), "--dry-run", "--yes")
-    with person(lambda: False):
-        await _shoal(world, "volume", "restore", "shop_db", "--to", "harmless")
-        await _shoal(world, "site", "take-over", "--dry-run")
-        await world.sleep(20)
-        assert _database(world) is container
-        assert await _shoal(world, "history", "shop") == history
-        await _shoal(world, "history", "--clear", "shop", "--yes")
+    world.answer = None
+    await _shoal(world, "volume", "restore", "shop_db", "--to", "harmless")
+    await _shoal(world, "site", "take-over", "--dry-run")
+    await world.sleep(20)
+    assert _database(world) is container
+    assert await _shoal(world, "history", "shop") == history
+    assert "Plan:" not in await _shoal(world, "history", "--clear", "shop", "--yes")
 
 
 @case
@@ -147,8 +132,8 @@ async def the_confirmed_snapshot_is_restored_although_another_one_appears(user):
     await user.back_up(DB)
     confirmed, later = world.repository.snapshots[-2:]
     world.repository.snapshots.remove(later)
-    with person(lambda: world.repository.snapshots.append(later) or True):
-        output = await _switch(user, "shoal volume restore shop_db --replace")
+    world.answer = lambda: world.repository.snapshots.append(later) or True
+    output = await _switch(user, "shoal volume restore shop_db --replace")
     assert re.search(rf"restore snapshot {confirmed.id[:8]} of .* \(\d+ s old", output), output
     assert f"restored snapshot {confirmed.id[:8]}" in output
 
@@ -175,7 +160,7 @@ async def ctrl_c_says_what_is_live(user):
     world = user.world
     await _start_with_backup(user)
     container = _database(world)
-    line = "shoal volume restore shop_db --replace"
+    line = "shoal volume restore shop_db --replace --yes"
     output = await _switch(user, line, _interrupt_at("/volumes/restore"), status=1)
     assert "the restore is cancelled: shop_db keeps the data that it has" in output
     assert _database(world) is container

@@ -9,7 +9,6 @@ import random
 import sys
 from dataclasses import replace
 
-from cli import prompt
 from tests.simulation.system.canarysteps import builds_of, deploy_change, fail_canary, served_hosts
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.disasters import back_up_site
@@ -63,21 +62,23 @@ async def _deploy_other_stack(world, host, **labels):
     await world.until_quiet()
 
 
-async def only_a_person_is_asked_before_a_deployment_removes_them(user):
+async def a_deployment_that_removes_them_needs_confirmation(user):
     world = user.world
     await _begin(user, replace(WEB, has_admin=True), replace(DATABASE, backed_up=True))
-    questions = []
-    prompt.is_typed_by_person, prompt.confirm = lambda: True, questions.append
+    questions = world.questions = []
+    world.answer = lambda: False
     world.project = Project((replace(WEB, has_admin=True, setting=2), replace(DATABASE, backed_up=True)))
     assert ((await user.deploy()).status, questions) == (0, [])
     world.project, user.deployed = Project((WEB, DATABASE)), None
     assert (await world.shoal("deploy")).status == 1
     lost = f"the basic-auth protection of {SITE}/admin, the backup schedule of {DATABASE.full_name}"
-    assert questions == [f"This takes away {lost}."]
+    assert questions == [f"This takes away {lost}. Continue?"]
     assert _asks_for_password(world)
 
-    prompt.is_typed_by_person = lambda: False
-    command = await user.deploy()
+    world.answer = None
+    assert "pass --yes" in (await world.shoal("deploy")).output
+    assert _asks_for_password(world)
+    command = await user.deploy("--yes")
     assert (command.status, len(questions)) == (0, 1)
     assert f"warning: this deployment has removed {lost}" in command.output, command.output
     await world.until_quiet()
@@ -97,15 +98,16 @@ async def a_rollback_keeps_a_password_and_a_schedule_until_nothing_else_changes(
     assert f"run shoal rollback {STACK} {number} afterwards" in output
     assert output.endswith(f"is back at revision {number}\n"), output
 
-    questions = []
-    prompt.is_typed_by_person, prompt.confirm = lambda: True, questions.append
+    questions = world.questions = []
+    world.answer = lambda: False
     await _roll_back(user, str(number), status=1)
     lost = f"the basic-auth protection of {SITE}/admin, the backup schedule of {DATABASE.full_name}"
-    assert questions == [f"This takes away {lost}."]
+    assert questions == [f"This takes away {lost}. Continue?"]
     assert _asks_for_password(world)
 
-    prompt.is_typed_by_person = lambda: False
-    output = await _roll_back(user, str(number))
+    world.answer = None
+    assert "pass --yes" in await _roll_back(user, str(number), status=1)
+    output = await _roll_back(user, str(number), "--yes")
     assert f"without {lost}" in output.splitlines()[-1]
     assert not _asks_for_password(world)
     assert not await _is_backed_up(world, DATABASE)
@@ -186,7 +188,7 @@ async def only_new_data_without_a_backup_gets_a_notice(user):
 CASES = {
     case.__name__: case
     for case in (
-        only_a_person_is_asked_before_a_deployment_removes_them,
+        a_deployment_that_removes_them_needs_confirmation,
         a_rollback_keeps_a_password_and_a_schedule_until_nothing_else_changes,
         a_rollback_of_renames_keeps_them_while_a_host_stays_down,
         a_failed_update_keeps_its_schedule,

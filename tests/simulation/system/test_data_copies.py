@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests import releases
 from tests.simulation.system import datacopies, datapairs
 from tests.simulation.system.processes import play
 
 
 @pytest.mark.parametrize("case", datacopies.CASES)
 def test_scenario_with_copies_of_data(case):
-    if "0_4_0" in case:
-        releases.require(releases.V0_4_0)
     result = play(datacopies, case)
     assert result.returncode == 0, result.stdout + result.stderr
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests import releases
 from tests.simulation.system import datacases
 from tests.simulation.system.processes import play, simulate
 
 STEPS = {
-    "harmless steps": "share_uploads:1 toggle_time_zone:1 deploy_with_any_client:1 share_uploads:4",
+    "harmless steps": "share_uploads:1 toggle_time_zone:1 deploy_unchanged_file:1 share_uploads:4",
     "changes of data": "upgrade_database:1 mount_other_volume:1 deploy:2 docker_stack_with_volume:1",
 }
 
@@ -18,9 +17,6 @@ STEPS = {
 def test_scenario_keeps_the_data_rules(case):
     done = play(datacases, case)
     assert done.returncode == 0, done.stdout + done.stderr
-    # Only now, so that the steps of today's client are tested in every checkout.
-    if datacases.CASES[case] in datacases.WITH_OLD_CLIENT:
-        releases.require(releases.V0_4_0)
 
 
 @pytest.mark.parametrize("steps", STEPS.values(), ids=STEPS)

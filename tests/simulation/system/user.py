@@ -86,7 +86,7 @@ class User:
 
     # --- deployments ------------------------------------------------------------------------------------------------
 
-    async def deploy(self, *options, host=None, accident=None, **client):
+    async def deploy(self, *options, host=None, accident=None):
         for service in self.world.project.with_role("db"):
             if await self._is_new_database(service):
                 self.world.project = self.world.project.with_changed(service, dataset=service.name)
@@ -105,7 +105,7 @@ class User:
             await checks.enter_async_context(self.spreading())
             was_calm, self.deployed = self.is_calm(), None
             self._passwords.append(project.password)
-            command = await self.world.shoal("deploy", TIMEOUT, *options, host=host, accident=accident, **client)
+            command = await self.world.shoal("deploy", TIMEOUT, *options, host=host, accident=accident)
             # A failed deployment may end before it stores the password, and one without a route does not need it.
             if command.status == 0 and any(service.has_admin for service in project.services):
                 self._passwords = [project.password]

@@ -75,6 +75,9 @@ class World:
         self.is_being_restored = False
         """All hosts were lost, and the new swarm is not the site yet."""
         self.takeovers = []
+        self.answer = lambda: True
+        """Called for each question of a command. None: there is no terminal."""
+        self.questions = []
         self.error_of_leader = ""
         """With it, the leader's check of a deployment fails at its start."""
         """The runs of the leader's program, each with its order and its command."""
@@ -170,11 +173,11 @@ class World:
     def default_manager(self):
         return (self.working_managers() or [self.hosts[MANAGERS[0]]])[0]
 
-    async def shoal(self, *words, host=None, accident=None, client=shoal_main):
+    async def shoal(self, *words, host=None, accident=None):
         self.project.write(self.project_directory)
         command = Command(host or self.default_manager(), self.project, accident)
         target = f"--host=tcp://{command.host.address}:2375"
-        return await self._run(command, ["shoal", *words], lambda: _exit_status(client, [target, *words]))
+        return await self._run(command, ["shoal", *words], lambda: _exit_status(shoal_main, [target, *words]))
 
     async def docker(self, *words, host=None, stdin=""):
         command = Command(host or self.default_manager())

@@ -63,7 +63,7 @@ class Stack:
             versions = {name: self.read_version(name) for name in self.row.versions}
             return Outcome(done.returncode, (done.stdout + done.stderr).decode(), visits, errors_s, versions)
         finally:
-            self.project.shoald("rm", self.name)
+            self.project.shoald("rm", self.name, "--yes")
 
     def deploy(self, version, services, *flags):
         document = {

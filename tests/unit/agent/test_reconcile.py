@@ -1,4 +1,4 @@
-"""A node corrects managers whose task states differ from its own, for example after `shoald restore`."""
+"""A node corrects managers whose task states differ from its own, for example after `shoal restore`."""
 
 from __future__ import annotations
 

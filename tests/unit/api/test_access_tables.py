@@ -38,7 +38,7 @@ Fields:
 
 
 async def test_every_route_is_in_exactly_one_table(tmp_path: Path) -> None:
-    config = Config(data_root=tmp_path / "data", exec_root=tmp_path / "run")
+    config = Config(data_root=tmp_path, exec_root=tmp_path / "run")
     served = {f"{route.method} {route.path}" for route in Daemon(config, lambda: config).routes}
     listed = [*READERS, *ADMINS, *AUDITED]
     if missing := served - set(listed):

@@ -100,8 +100,7 @@ async def test_many_and_large_requests(daemon, count, size):
 
 
 @pytest.mark.parametrize("cut", range(1, 6))
-async def test_a_packet_may_end_anywhere_in_the_last_request(daemon, monkeypatch, cut):
-    monkeypatch.setattr(pipeline, "STALL_S", 0.02)
+async def test_a_packet_may_end_anywhere_in_the_last_request(daemon, cut):
     daemon.cut = cut
 
     def run():

@@ -10,7 +10,7 @@ import pytest
 
 from api.client.client import Client, Unreachable
 from api.client.target import resolve
-from api.errors import Conflict, Forbidden, NotFound, NotSupported
+from api.errors import Conflict, Forbidden, NotFound
 from api.rules import hints, httplabels
 from api.rules.grants import Need, Scope
 from api.types.access import ClientView
@@ -19,14 +19,12 @@ from api.types.labels import DEPLOYED_BY, SCHEDULE, STACK_LABEL
 from api.types.overview import Problem
 from api.types.readiness import UrlResponse
 from api.types.swarm import ServiceSpec, TaskSpec
-from api.types.values import Move, ValuesBody
 from cli.host import cleanup, install
 from cli.swarm import status
 from cli.swarm.access.command import list_issued_since
 from cli.swarm.deploy.apply.addresses import describe_response
 from cli.swarm.deploy.checks.grants import warn_of_new_hosts
 from cli.swarm.deploy.plan import sharedhosts
-from cli.swarm.deploy.values import requests
 from manager.stacks.history import changed_service_names
 from manager.volumes.targets import choose_active_node
 from tests.unit.manager import make
@@ -131,12 +129,6 @@ def test_the_dry_run_of_a_purge_is_refused_in_a_swarm(monkeypatch):
     monkeypatch.setattr(cleanup, "Client", lambda *_, **__: nullcontext(daemon))
     with pytest.raises(Conflict, match="node of a swarm"):
         install.uninstall(["--purge", "--dry-run"])
-
-
-def test_a_move_of_a_stored_file_needs_a_newer_manager():
-    client = SimpleNamespace(get=lambda *_: SimpleNamespace(shoal_version="0.7.0"))
-    with pytest.raises(NotSupported, match="needs release"):
-        requests.check_release(client, ValuesBody(move=Move(old="a", new="b")))
 
 
 def test_a_new_host_name_names_the_certificates_that_lack_its_grant():

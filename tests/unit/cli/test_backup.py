@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import fcntl
 import ssl
 from pathlib import Path
 
 import pytest
-from aiohttp import web
 
 from api import errors
 from api.types.access import ApiClient, ClientBody
 from ca.identity import IdentityStore
-from cli.host.backup import catch_up, read, restore, run_backup, run_restore, take_backup
+from cli.host.backup import read, restore, run_backup, run_restore, take_backup
 from cli.swarm.access.context import new_key
 from daemon.access.port import AccessPort
 from daemon.swarm.state import NodeState, read_state, write_state
@@ -136,20 +134,3 @@ def test_backup_commands_report_a_short_key_missing_state_or_invalid_file(tmp_pa
     (tmp_path / "b").write_bytes(b"something else")
     with pytest.raises(errors.InvalidArgument, match="not a shoald backup"):
         run_restore(["--data-root", str(tmp_path / "n"), "--key-file", str(key), str(tmp_path / "b")])
-
-
-async def test_a_daemon_without_the_route_for_backups_is_asked_for_its_swarm(tmp_path: Path) -> None:
-    asked = []
-
-    async def respond(request):
-        asked.append(request.path)
-        return web.json_response({"message": "page not found"}, status=404 if request.method == "POST" else 200)
-
-    runner = web.ServerRunner(web.Server(respond))
-    await runner.setup()
-    try:
-        await web.UnixSite(runner, tmp_path / "s").start()
-        await asyncio.to_thread(catch_up, f"unix://{tmp_path}/s")
-    finally:
-        await runner.cleanup()
-    assert asked == ["/v1.24/swarm/backup", "/v1.24/swarm"]

@@ -8,9 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from api.errors import Cancelled
+from api.errors import Cancelled, InvalidArgument
 from api.server.routers.recovery import Losses, UnknownContainer
-from cli import prompt
 from cli.host import cleanup, install, recover
 from daemon.config.settings import Config
 
@@ -38,17 +37,15 @@ def answer(monkeypatch, text):
     terminal = io.StringIO(text)
     terminal.isatty = lambda: True
     monkeypatch.setattr("sys.stdin", terminal)
-    monkeypatch.setattr(prompt, "is_typed_by_person", lambda: True)
 
 
 @pytest.mark.parametrize(
     ("command", "words"),
     [(install.uninstall, ["--purge"]), (recover.main, ["--remove-all"]), (recover.main, ["--remove", "4f"])],
 )
-def test_only_a_person_is_asked_before_data_is_deleted(command, words, monkeypatch, capsys):
-    with pytest.raises(Acted):
+def test_data_is_deleted_only_after_confirmation(command, words, monkeypatch, capsys):
+    with pytest.raises(InvalidArgument, match="without a terminal, pass --yes"):
         command(words)
-    assert capsys.readouterr() == ("", "")
     assert command([*words, "--dry-run"]) == "dry run: nothing was changed"
     assert "delete" in capsys.readouterr().out
     answer(monkeypatch, "n\ny\n")

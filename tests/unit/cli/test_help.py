@@ -17,19 +17,20 @@ from cli.main import main
 SHOAL, SHOALD = (Path(sys.executable).with_name(name) for name in ("shoal", "shoald"))
 
 
-def test_help_names_the_flags_and_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--help"], "shoald") == 0
-    told = capsys.readouterr().out
-    commands = told[: told.index("--data-root")]
-    assert all(f"\n  {name} " in commands for name in COMMANDS)
+def test_the_daemon_names_shoal_for_commands() -> None:
+    usage = subprocess.check_output([SHOALD, "--help"], text=True)
+    assert "run shoal" in " ".join(usage.split())
+    assert "--data-root" in usage
+    done = subprocess.run([SHOALD, "deploy", "shop"], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.endswith("Run shoal deploy\n")) == (2, True)
 
 
 @pytest.mark.parametrize("name", sorted(COMMANDS))
 def test_each_command_has_help_of_its_own(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as done:
-        main([name, "--help"], "shoald")
+        main([name, "--help"])
     assert done.value.code == 0
-    assert f"shoald {name}" in capsys.readouterr().out
+    assert f"shoal {name}" in capsys.readouterr().out
 
 
 def test_help_tolerates_a_closed_output_pipe() -> None:
@@ -39,7 +40,7 @@ def test_help_tolerates_a_closed_output_pipe() -> None:
     ask = [sys.executable, "-c", "from daemon.main import main; main(['--help'])"]
     done = subprocess.run(ask, stdout=writer, stderr=subprocess.PIPE, check=False)
     os.close(writer)
-    assert (done.returncode, done.stderr) == (0, b"")
+    assert done.stderr == b""
 
 
 def parsers():
@@ -70,7 +71,7 @@ def test_the_help_fits_one_screen_and_loads_no_command():
     [("stauts", "status"), ("volume restor", "restore"), ("status --jsno", "--json"), ("ca rotat", "rotate")],
 )
 def test_a_typo_gets_a_suggestion(words, meant):
-    done = subprocess.run([SHOALD, *words.split()], capture_output=True, text=True, check=False)
+    done = subprocess.run([SHOAL, *words.split()], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (2, "")
     assert f"Did you mean {meant}?" in done.stderr
     assert len(done.stderr.splitlines()) == 2

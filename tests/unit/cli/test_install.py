@@ -1,4 +1,4 @@
-"""What `shoald install` asks of a host, and who else could change what root runs as a service."""
+"""What `shoal install` asks of a host, and who else could change what root runs as a service."""
 
 from __future__ import annotations
 

@@ -53,7 +53,9 @@ def test_a_dry_run_refuses_a_skip(monkeypatch, versions, is_refused):
     nodes = list(map(node, "ab", versions))
     state = SimpleNamespace(nodes=nodes, order_workers_first=lambda names: nodes)
     monkeypatch.setattr(packages, "own_version", lambda: VERSION)
-    monkeypatch.setattr(rolling, "_run_node_by_node", lambda given, plan, *rest: [plan(state, node) for node in nodes])
+    monkeypatch.setattr(
+        rolling, "_run_node_by_node", lambda given, plan, *rest, **options: [plan(state, node) for node in nodes]
+    )
     with pytest.raises(Conflict, match="on b is too old") if is_refused else nullcontext():
         rolling.upgrade(SimpleNamespace(dry_run=True, package=None, nodes=[]))
 

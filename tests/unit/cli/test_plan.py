@@ -1,4 +1,4 @@
-"""What `shoald plan` tells of a service's update."""
+"""What `shoal plan` tells of a service's update."""
 
 from __future__ import annotations
 

@@ -57,7 +57,7 @@ def test_a_missing_context_does_not_fall_back_to_this_host(config):
 )
 def test_swarm_commands_follow_docker_host(words, tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/a")
-    assert main(words.split(), "shoald") == 1
+    assert main(words.split()) == 1
     assert f"unix://{tmp_path}/a" in capsys.readouterr().err
     assert main(["-H", f"unix://{tmp_path}/b", *words.split()]) == 1
     assert f"unix://{tmp_path}/b" in capsys.readouterr().err

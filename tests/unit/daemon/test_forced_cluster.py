@@ -1,4 +1,4 @@
-"""`--force-new-cluster` and `shoald restore` beside managers that still run, and the logs that a node sets aside."""
+"""`--force-new-cluster` and `shoal restore` beside managers that still run, and the logs that a node sets aside."""
 
 from __future__ import annotations
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,7 +14,6 @@ from api.types.container import LogConfig
 from base.clock import NS
 from daemon.config.settings import Config, load
 from daemon.gc import _cache_rules
-from daemon.newdefaults import LIMIT_BUILD_CACHE, RESERVE_HOST, ROTATE_LOGS, new_defaults
 from worker.engine.gc.policy import CacheRule, ImagePolicy
 from worker.engine.logs.drivers.options import log_file_limits
 
@@ -61,15 +59,6 @@ def test_an_invalid_builder_gc_is_reported_and_removes_nothing(tmp_path: Path) -
     assert found.without_effect == ("builder: gc: defaultKeepStorage: 'much' is not a size such as 20GB",)
 
 
-def test_only_a_new_data_root_gets_the_new_defaults_and_keeps_them(tmp_path: Path) -> None:
-    new, old = tmp_path / "new", tmp_path / "old"
-    new.mkdir()
-    assert {ROTATE_LOGS, RESERVE_HOST} <= (defaults := new_defaults(new))
-    for root in (new, old):
-        (root / "containers").mkdir(parents=True)
-    assert (new_defaults(new), new_defaults(old)) == (defaults, frozenset())
-
-
 @pytest.mark.parametrize(
     ("options", "limits"),
     [
@@ -80,13 +69,11 @@ def test_only_a_new_data_root_gets_the_new_defaults_and_keeps_them(tmp_path: Pat
     ],
 )
 def test_a_containers_options_win_over_the_default_rotation(options: dict[str, str], limits: tuple[int, int]) -> None:
-    assert log_file_limits(LogConfig(type="json-file", config=options), rotate=True) == limits
+    assert log_file_limits(LogConfig(type="json-file", config=options)) == limits
 
 
-def test_a_new_installation_limits_the_build_cache_unless_the_setting_decides(tmp_path: Path) -> None:
-    new, old = SimpleNamespace(new_defaults={LIMIT_BUILD_CACHE}), SimpleNamespace(new_defaults=set())
+def test_the_build_cache_is_limited_unless_the_setting_decides(tmp_path: Path) -> None:
     unset = config(tmp_path, {"data-root": str(tmp_path)})
-    (rule,) = _cache_rules(unset, new)
+    (rule,) = _cache_rules(unset)
     assert 0 < rule.limits.most <= 20 << 30
-    assert _cache_rules(unset, old) == ()
-    assert _cache_rules(config(tmp_path, {"builder": {"gc": {"enabled": False}}}), new) == ()
+    assert _cache_rules(config(tmp_path, {"builder": {"gc": {"enabled": False}}})) == ()

@@ -112,8 +112,12 @@ class Daemon:
         async def alerts(request: web.Request) -> web.StreamResponse:
             return web.json_response({"Silences": [{"Target": "all", "Comment": "private"}]})
 
+        async def history(request: web.Request) -> web.StreamResponse:
+            return web.json_response({})
+
         return [
             Route("GET", "/info", info),
+            Route("GET", "/swarm/stacks/{name}/revisions", history),
             Route("GET", "/swarm/alerts", alerts),
             Route("POST", "/services/{id}/update", change),
             Route("GET", "/swarm/picture", pieces),

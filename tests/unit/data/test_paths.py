@@ -7,16 +7,12 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from api.types.dataplan import DataPlan, DataRequest, DataService, Refusal, RefusalCode
+from api.types.dataplan import DataPlan, DataRequest, Refusal, RefusalCode
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.objects import Service, Task, TaskState, TaskStatus
 from api.types.swarm import ConfigReference, FileTarget, ReplicatedJob, ServiceMode
-from api.types.volumesets import VolumeSet
 from cli.swarm.deploy.plan import dataplan
-from daemon.features.volumes import survey
 from manager.data import records
-from manager.data.plan.admit import admit, begin
-from manager.data.plan.state import Survey
 from tests.unit.data.stacks import Swarm, at, copy, specs_of, stack_of, texts
 from worker.volumes.directories import has_files_at
 
@@ -111,16 +107,6 @@ def test_a_new_mount_does_not_hide_files_of_the_volume_around_it():
     (refusal,) = refusals(swarm, nested, *filled("data", "data/17/main"))
     assert "its files at /pg/17/main are in volume data, but it would mount volume main over them" in refusal.text
     assert not refusals(swarm, nested, *filled("data"))
-
-
-@pytest.mark.parametrize(("response", "is_unknown"), [(["data"], True), (["other"], False), ([], False)])
-def test_a_new_mount_gets_a_warning_if_the_node_cannot_look_into_the_volume_around_it(response, is_unknown):
-    swarm = deployed({"/pg": "data"})
-    (spec,) = specs_of({"db": mounts({"/pg": "data", "/pg/main": "main"})})
-    responses = survey.with_subdirectories(Survey(filled("data")), ["data/main"], filled(*response))
-    plan = admit(swarm.view, responses, "s", DataRequest(services=[DataService(spec=spec)])).plan
-    assert not plan.refusals
-    assert any("hides any files that volume data has" in text for text in plan.warnings) == is_unknown
 
 
 @pytest.mark.parametrize(("path", "is_refused"), [("/app/cache", False), ("/logs", True)])
@@ -234,18 +220,6 @@ def test_undoing_a_failed_deployment_says_where_its_writes_stay():
     plan = swarm.admit(stack_of({"db": at("old")}), *filled("old", "new"), is_restore=True).plan
     assert not plan.refusals
     assert "s_db: what the failed version has written stays in volume new" in plan.warnings
-
-
-@pytest.mark.parametrize(("rollback_to", "is_accepted"), [(1, True), (0, False)])
-def test_a_client_that_cannot_send_its_flag_is_not_refused(rollback_to, is_accepted):
-    """That of 0.4.0 requires the flag for such a rollback itself. Its deployment becomes a fault."""
-    swarm = deployed({"/data": "old"}, {"/data": "new"})
-    swarm.put(VolumeSet(id="set", node_id="w1", members=[], volumes=["new"], identities={"new": None}))
-    (spec,) = specs_of({"db": at("old")})
-    request = DataRequest(services=[DataService(spec=spec)], rollback_to=rollback_to)
-    record = begin(swarm.view, "s", request, has_file=False).records["s_db"]
-    changes = list(records.unaccepted_changes(Service(id="db", spec=spec, data=record)))
-    assert (not changes) == is_accepted
 
 
 def calls_for(count):

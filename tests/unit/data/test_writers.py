@@ -5,14 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.types.dataplan import DataRequest, DataService, RefusalCode
+from api.types.dataplan import RefusalCode
 from api.types.datarecords import Grant
-from api.types.objects import Service, UpdateStatus
+from api.types.objects import UpdateStatus
 from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import VolumeSet
 from cli.swarm.deploy.plan import dataplan
 from manager.data import records
-from manager.data.plan.admit import begin
 from manager.migrations.datarecords import Migration
 from tests.unit.data.stacks import Swarm, at, copy, mounting, plan, present, specs_of, stack_of, swarm_with, texts
 
@@ -216,31 +215,6 @@ def test_the_migration_grants_a_volume_that_one_service_names_by_its_slot() -> N
         swarm.put(replace(swarm.view.service_named(spec.name), data=None))
     record = Migration(swarm.view).record(swarm.view.service_named("s_db"))
     assert record.grants == [Grant(place="d-{{.Task.Slot}}", service="s_backup")]
-
-
-@pytest.mark.parametrize(("labels", "is_granted"), [({}, True), ({"shoal.volumes": "move"}, False)])
-def test_an_earlier_client_gets_no_grant_for_guarded_data_of_another_stack(labels, is_granted) -> None:
-    swarm = Swarm()
-    swarm.run(specs_of(stack_of({"db": at("outside", labels=labels)}, "t"))[0], ["w1"])
-    request = DataRequest(services=[DataService(spec=spec) for spec in specs_of({"copy": at("outside")})])
-    assert bool(begin(swarm.view, "s", request, has_file=False).records["s_copy"].grants) == is_granted
-
-
-def test_it_is_a_fault_if_an_earlier_client_brings_a_renamed_service_back_on_the_volume_that_it_has_left():
-    swarm, copies = Swarm(), (copy("old", "w1"), copy("new", "w1"))
-    swarm.deploy({"db": at("old")}, *copies)
-    renamed = swarm.deploy({"pg": at("new")}, *copies)
-    swarm.put(replace(records.last_deployment(swarm.view, "s"), replaces=renamed.replaces))
-    swarm.put(VolumeSet(id="set", node_id="w1", members=[], volumes=["new"], identities={"new": None}))
-
-    def changes_after_creating(name):
-        (spec,) = specs_of({name: at("old")})
-        admission = begin(swarm.view, "s", DataRequest(services=[DataService(spec=spec)]), has_file=False)
-        service = Service(id=name, spec=spec, data=admission.records[spec.name])
-        return [(old.place, new.place) for old, new in records.unaccepted_changes(service)]
-
-    assert changes_after_creating("dump") == []
-    assert changes_after_creating("db") == [("new", "old")]
 
 
 def test_a_return_is_harmless_only_if_all_later_volumes_are_known_to_be_empty():

@@ -129,7 +129,7 @@ def test_readability_and_file_limits_depend_on_driver_and_options() -> None:
     assert not options.is_readable(LogConfig(type="syslog", config={"cache-disabled": "true"}))
     assert not options.is_readable(LogConfig(type="none"))
     assert options.log_file_limits(LogConfig(type="gelf", config=GELF)) == (20 << 20, 5)
-    assert options.log_file_limits(LogConfig(type="json-file", config={})) == (0, 1)
+    assert options.log_file_limits(LogConfig(type="json-file", config={})) == (50_000_000, 5)
 
 
 def test_log_tags_are_expanded() -> None:

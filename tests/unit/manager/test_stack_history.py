@@ -20,7 +20,6 @@ from api.types.stacks import (
     LockBody,
     Result,
     ResultBody,
-    RevisionBody,
     SetVariable,
     StackLock,
     StackRevision,
@@ -35,6 +34,7 @@ from manager.stacks import history, locks, outcome, takeover
 from manager.stacks.api import StackApi
 from manager.store.store import Batch
 from manager.store.transitions import Component
+from tests.unit.manager.revisionbodies import revision_body
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
 pytestmark = pytest.mark.virtual_time
@@ -67,7 +67,7 @@ async def submit(swarm: Swarm, spec: ServiceSpec) -> None:
 async def deploy(swarm: Swarm, version: int, result: str = "succeeded") -> int:
     api = stacks(swarm.first)
     await api.lock("shop", LockBody(token="t", holder="ann"))
-    body = RevisionBody(token="t", commit="abc", services=[web(version)])
+    body = revision_body(token="t", commit="abc", services=[web(version)])
     assert await api.begin_revision("shop", body) == await api.begin_revision("shop", body), (
         "a repeated request adds nothing"
     )
@@ -106,7 +106,7 @@ async def test_a_lock_names_its_holder_on_every_manager_and_expires(swarm: Swarm
     await expire(swarm)
     await second.lock("shop", LockBody(token="b", holder="bob"))
     with pytest.raises(Conflict, match="bob has taken over"):
-        await first.begin_revision("shop", RevisionBody(token="a"))
+        await first.begin_revision("shop", revision_body(token="a"))
     await second.unlock("shop", "b")
     with pytest.raises(Conflict, match="another deployment has taken over"):
         await first.lock("shop", LockBody(token="a", renew=True))
@@ -128,7 +128,7 @@ async def test_a_restart_or_a_scheduled_run_makes_no_revision_of_an_unchanged_de
     await submit(swarm, restarted)
     api = stacks(swarm.first)
     await api.lock("shop", LockBody(token="t", holder="ann"))
-    await api.begin_revision("shop", RevisionBody(token="t", services=[restarted]))
+    await api.begin_revision("shop", revision_body(token="t", services=[restarted]))
     assert await api.finish("shop", ResultBody(token="t", result="succeeded")) == 0
     assert await results(swarm) == {1: "succeeded"}
 
@@ -190,7 +190,7 @@ async def test_bad_requests_and_old_managers_are_refused(swarm: Swarm) -> None:
         with pytest.raises(InvalidArgument):
             await api.lock(stack, LockBody(token="t", holder=holder))
     with pytest.raises(InvalidArgument, match="too large for its history"):
-        await api.begin_revision("shop", RevisionBody(token="t", services=[service_spec(env=["A=" + "a" * 600_000])]))
+        await api.begin_revision("shop", revision_body(token="t", services=[service_spec(env=["A=" + "a" * 600_000])]))
 
 
 async def test_the_version_key_comes_back_if_dropped_and_outlives_the_root(swarm: Swarm) -> None:
@@ -209,7 +209,7 @@ async def test_the_version_key_comes_back_if_dropped_and_outlives_the_root(swarm
 async def finish_with(swarm: Swarm, version: int, **result: object) -> None:
     api = stacks(swarm.first)
     await api.lock("shop", LockBody(token="t", holder="ann"))
-    await api.begin_revision("shop", RevisionBody(token="t", services=[web(version)]))
+    await api.begin_revision("shop", revision_body(token="t", services=[web(version)]))
     await api.finish("shop", ResultBody(token="t", **result))
     await api.unlock("shop", "t")
 
@@ -242,8 +242,8 @@ async def test_a_revision_with_an_invalid_spec_is_refused_for_every_client(swarm
     await api.lock("shop", LockBody(token="t", holder="ann"))
     invalid = replace(web(1), labels=web(1).labels | {"shoal.volumes": "sometimes"})
     with pytest.raises(InvalidArgument, match="sometimes"):
-        await api.begin_revision("shop", RevisionBody(token="t", services=[invalid]))
-    assert (await api.begin_revision("shop", RevisionBody(token="t", services=[web(1)]))).number == 1
+        await api.begin_revision("shop", revision_body(token="t", services=[invalid]))
+    assert (await api.begin_revision("shop", revision_body(token="t", services=[web(1)]))).number == 1
 
 
 @pytest.mark.parametrize(
@@ -270,7 +270,7 @@ async def test_a_deployment_without_a_change_ends_the_report_of_a_failed_update(
     await store.update(Component.CONTROL_API, fail)
     assert problems() == ["The update of shop_web failed, and was rolled back"]
     await stacks(swarm.first).lock("shop", LockBody(token="t", holder="ann"))
-    await stacks(swarm.first).begin_revision("shop", RevisionBody(token="t", **body))
+    await stacks(swarm.first).begin_revision("shop", revision_body(token="t", **body))
     assert bool(problems()) == is_reported
 
 
@@ -278,7 +278,7 @@ async def abandon(swarm: Swarm, version: int, **fields) -> bool:
     """Returns whether the leader would take over."""
     api = stacks(swarm.first)
     await api.lock("shop", LockBody(token="t", holder="ann"))
-    begun = await api.begin_revision("shop", RevisionBody(token="t", services=[web(version)], **fields))
+    begun = await api.begin_revision("shop", revision_body(token="t", services=[web(version)], **fields))
     await api.unlock("shop", "t")
     return begun.has_takeover
 
@@ -309,6 +309,6 @@ async def test_a_client_takes_the_lock_from_the_leader_and_cannot_pose_as_it(swa
     with pytest.raises(Conflict):
         await api.finish("shop", ResultBody(token="l", result="failed"))
     assert not takeover.find_abandoned(store.view(), store.clock.now_ns())
-    await api.begin_revision("shop", RevisionBody(token="t", services=[web(3)]))
+    await api.begin_revision("shop", revision_body(token="t", services=[web(3)]))
     await api.finish("shop", ResultBody(token="t", result="interrupted"))
     assert not (await api.history("shop", specs=False)).revisions[-1].judged_by_leader

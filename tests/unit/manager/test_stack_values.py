@@ -9,9 +9,10 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.rules.specparts import with_container
 from api.types.labels import STACK_LABEL
-from api.types.stacks import LockBody, Origin, ResultBody, RevisionBody, StackRevision
+from api.types.stacks import LockBody, Origin, ResultBody, StackRevision
 from api.types.values import EnvFileUse, Field, Layout, Move, Part, ServiceUses, StackValues, Use, Value, ValuesBody
 from manager.stacks.values.uses import of_rollback
+from tests.unit.manager.revisionbodies import revision_body
 from tests.unit.manager.swarm import Swarm, service_spec
 
 pytestmark = pytest.mark.virtual_time
@@ -36,7 +37,7 @@ async def submit(swarm, spec):
 
 
 def uses_of(name):
-    return {"shop_web": ServiceUses(fields=[Use(field=Field.ENV, key=name, parts=[Part(name=name)])])}
+    return {"shop_web": ServiceUses(fields=[Use(field=Field.ENV, key=name, parts=[Part(name=name)])], unstored=[])}
 
 
 @pytest_asyncio.fixture
@@ -57,7 +58,7 @@ async def versions(swarm):
 
 async def deploy(swarm, version, uses, result="succeeded"):
     stacks = swarm.first.manager.stacks
-    await stacks.begin_revision("shop", RevisionBody(token="t", services=[web(version)], origin=STORED, uses=uses))
+    await stacks.begin_revision("shop", revision_body(token="t", services=[web(version)], origin=STORED, uses=uses))
     if result == "succeeded":
         await submit(swarm, web(version))
     await stacks.finish("shop", ResultBody(token="t", result=result))
@@ -117,8 +118,8 @@ async def test_a_write_needs_the_lock_and_an_import(swarm):
 
 
 async def test_a_client_that_has_not_used_the_values_begins_no_revision(swarm):
-    with pytest.raises(Conflict, match=r"Use shoal 0\.7\.0"):
-        await swarm.first.manager.stacks.begin_revision("shop", RevisionBody(token="t", services=[web(1)]))
+    with pytest.raises(Conflict, match="client is too old"):
+        await swarm.first.manager.stacks.begin_revision("shop", revision_body(token="t", services=[web(1)]))
 
 
 async def test_the_uses_are_those_of_the_specs_that_run(swarm):
@@ -176,7 +177,7 @@ async def test_a_moved_file_keeps_its_versions_and_older_revisions_follow(swarm)
         views = [await swarm.first.manager.values.read("shop", number) for number in numbers]
         return [view.uses["shop_web"].env_files[0].file for view in views]
 
-    uses = {"shop_web": ServiceUses(env_files=[EnvFileUse(file=".env")])}
+    uses = {"shop_web": ServiceUses(env_files=[EnvFileUse(file=".env")], unstored=[])}
     await write(swarm, variable("KEY", b"two"))
     await deploy(swarm, 1, uses)
     await deploy(swarm, 2, uses)
@@ -206,9 +207,7 @@ async def test_a_move_replaces_nothing_and_a_file_goes_only_without_values(swarm
 
 async def test_a_client_that_would_ignore_a_stored_file_cannot_deploy(swarm):
     await write(swarm, Value(file="key", data=b"real", overrides=True))
-    with pytest.raises(Conflict, match="take that file from its checkout"):
-        await deploy(swarm, 1, uses_of("KEY"))
+    with pytest.raises(Conflict, match="client is too old"):
+        await deploy(swarm, 1, {"shop_web": ServiceUses()})
     await deploy(swarm, 1, {"shop_web": ServiceUses(unstored=[])})
     await deploy(swarm, 2, {})
-    await write(swarm, Value(file="key"))
-    await deploy(swarm, 3, uses_of("KEY"))

@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from api.types import waits
 from api.types.labels import AFTER, DEPENDS_ON, DEPLOYED_BY
 from api.types.objects import Eviction, EvictionCause, Hold, NodeState, TaskState, UpdateStatus
 from api.types.readiness import PortCheck, ServedVersion, StartChecks
 from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec, UpdateConfig
+from api.types.waits import WaitCause
 from base.clock import NS
 from manager.orchestrator.plan import plan_service
 from manager.problems.outages import is_down
@@ -41,9 +43,9 @@ def make_service(name, labels=FROM_COMPOSE, *, has_served=True, **options):
     return replace(service, id=name, spec=replace(service.spec, name=name, labels=labels), served=served)
 
 
-def make_task(service, slot=1, *, ran_s=0, err="", **options):
+def make_task(service, slot=1, *, ran_s=0, err="", wait=None, **options):
     task = make.task(service, slot, **options)
-    return replace(task, labels=service.spec.labels, status=replace(task.status, ran_at=ran_s * NS, err=err))
+    return replace(task, labels=service.spec.labels, status=replace(task.status, ran_at=ran_s * NS, err=err, wait=wait))
 
 
 def make_pending(service, slot=1, *, age_s=0, **options):
@@ -102,7 +104,7 @@ def test_the_successor_of_a_planned_stop_does_not_wait():
 @pytest.mark.parametrize(("cache_labels", "is_cause"), [({}, True), ({AFTER: "web"}, False)])
 def test_services_that_wait_for_each_other_are_not_each_others_cause(cache_labels, is_cause):
     web, cache = make_service("web", AFTER_CACHE), make_service("cache", cache_labels)
-    task = make_pending(web, err="waiting for service cache")
+    task = make_pending(web, wait=WaitCause(code=waits.SERVICE, awaited="cache"))
     task = replace(task, status=replace(task.status, hold=Hold.SERVICE))
     assert (find_awaited_service(view_of(web, cache), task) == cache) == is_cause
 
@@ -176,7 +178,7 @@ def make_update(labels=FROM_COMPOSE):
 )
 def test_an_update_passes_a_slot_without_a_node_unless_it_has_emptied_that_slot(labels, replaces_running, stopped):
     service, old = make_update(labels)
-    pending = replace(make_pending(service, err=NO_NODE), replaces_running=replaces_running)
+    pending = replace(make_pending(service, wait=WaitCause(code=waits.NO_NODE)), replaces_running=replaces_running)
     assert find_stopped_slots(service, [pending, old]) == stopped
 
 

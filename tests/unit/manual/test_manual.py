@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import runpy
 import subprocess
 import sys
 from fnmatch import fnmatch
@@ -68,15 +67,6 @@ def test_pages_named_in_code_and_scripts_exist() -> None:
     mentions = [(path, name) for path in files for name in re.findall(r"(?<!/)docs/[\w/-]{2,}\.md", path.read_text())]
     assert mentions
     assert [(path, name) for path, name in mentions if not (ROOT / name).exists()] == []
-
-
-def list_moved_pages() -> dict[str, str]:
-    return runpy.run_path(str(ROOT / "script/mkdocs_hooks.py"))["list_moved_pages"](DOCS)
-
-
-@pytest.mark.parametrize("name", ["TESTING.md", "lab.md", "upgrading.md"])
-def test_pages_that_earlier_releases_print_are_listed_as_moved(name: str) -> None:
-    assert (DOCS / list_moved_pages()[name]).is_file()
 
 
 def test_every_service_label_is_in_the_reference() -> None:
@@ -160,14 +150,11 @@ def test_the_site_builds_with_its_menu_and_search(tmp_path: Path) -> None:
     assert 'href="site.css"' in front
     indexed = {entry["location"] for entry in json.loads((tmp_path / "search/search_index.json").read_text())["docs"]}
     assert {"guides/concepts/#glossary", "reference/limits/", "CHANGELOG/"} <= indexed
-    for old_name in (name.removesuffix(".md") for name in list_moved_pages()):
-        (target,) = re.findall(r'href="([^"#]+)', (tmp_path / old_name / "index.html").read_text())
-        assert (tmp_path / old_name / target / "index.html").is_file(), old_name
 
 
 @pytest.mark.parametrize(
     ("line", "completed"),
-    [("shoald doc", "doctor"), ("shoald ca ro", "rotate"), ("shoald -D --data-r", "--data-root")],
+    [("shoald --vali", "--validate"), ("shoald -D --data-r", "--data-root")],
 )
 def test_bash_completion(line: str, completed: str, completion: str) -> None:
     ask = f'COMP_WORDS=({line}); COMP_CWORD={len(line.split()) - 1}; _shoald; echo "${{COMPREPLY[*]}}"'

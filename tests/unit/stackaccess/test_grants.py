@@ -492,7 +492,7 @@ async def test_a_stacks_history_does_not_displace_that_of_others(tmp_path, monke
         path, token = f"/swarm/stacks/{stack}", {"Token": "t"}
         await world.ok(client, "POST", f"{path}/lock", token | {"Holder": "ci"})
         wanted = spec(f"{stack}_web", container(Args=["x" * size]))
-        await world.ok(client, "POST", f"{path}/revisions", token | {"Services": [wanted]})
+        await world.ok(client, "POST", f"{path}/revisions", token | {"Data": {}, "Services": [wanted]})
         await world.ok(client, "POST", f"{path}/result", token | {"Result": "failed"})
         await world.manager.execute(ops.UnlockStack(stack=stack, token="t"))
 

@@ -31,8 +31,12 @@ async def test_a_certificate_cannot_pass_as_an_administrator_who_can_confirm_its
 
     async def deploy(client, use):
         revision = {"Token": "t", "Services": [spec()], "Origin": {"HasStoredValues": True}}
+        revision["Data"] = {"Services": [{"Spec": spec()}]}
         await world.ok(
-            client, "POST", "/swarm/stacks/shop/revisions", revision | {"Uses": {"shop_web": {"Fields": [use]}}}
+            client,
+            "POST",
+            "/swarm/stacks/shop/revisions",
+            revision | {"Uses": {"shop_web": {"Fields": [use], "Unstored": []}}},
         )
         await world.ok(client, "POST", "/swarm/stacks/shop/result", {"Token": "t", "Result": "succeeded"})
         await world.ok(client, "DELETE", "/swarm/stacks/shop/lock?token=t")

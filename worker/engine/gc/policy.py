@@ -44,7 +44,7 @@ def default_limits(disk_bytes: int) -> CacheLimits:
     return CacheLimits(reserved=disk_bytes // 10, most=disk_bytes * 4 // 5, free=disk_bytes // 5)
 
 
-def rule_of_new_installations(disk_bytes: int) -> CacheRule:
+def default_rule(disk_bytes: int) -> CacheRule:
     """Stricter than `default_limits`, which let the cache take most of the disk that the site's data needs too."""
     most = min(disk_bytes // 10, 20 << 30)
     return CacheRule(CacheLimits(reserved=most // 5, most=most, free=disk_bytes // 5))

@@ -8,8 +8,6 @@ from typing import Final, NamedTuple
 MIB: Final = 1 << 20
 DEFAULT_BYTES: Final = 400 * MIB
 """What a small manager with the HTTP proxy and firewalld needs for Shoal, the kernel and the system's services."""
-EARLIER_DEFAULT_BYTES: Final = 256 * MIB
-"""Installations from before 0.7.0 keep this."""
 DEFAULT_SHARE: Final = 0.04
 """A large host runs more monitors, and its kernel has larger tables."""
 RESERVED_PIDS_MAX: Final = 4096
@@ -29,9 +27,9 @@ class Capacity(NamedTuple):
     """Each thread has one."""
 
 
-def default_reserve(host: Capacity, least_bytes: int = DEFAULT_BYTES) -> int:
+def default_reserve(host: Capacity) -> int:
     """In bytes. Even the smallest host keeps two thirds for containers."""
-    return min(max(least_bytes, int(host.memory_bytes * DEFAULT_SHARE)), host.memory_bytes // 3)
+    return min(max(DEFAULT_BYTES, int(host.memory_bytes * DEFAULT_SHARE)), host.memory_bytes // 3)
 
 
 def capacity_for_containers(host: Capacity, reserve_bytes: int) -> Capacity:

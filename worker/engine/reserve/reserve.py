@@ -32,14 +32,11 @@ _NONE: Final = Capacity(0, 0)
 class HostReserve:
     """One per daemon."""
 
-    def __init__(
-        self, reserve_bytes: int | None, cgroup: str, exec_root: Path, default_bytes: int = limits.DEFAULT_BYTES
-    ) -> None:
+    def __init__(self, reserve_bytes: int | None, cgroup: str, exec_root: Path) -> None:
         """
         Args:
             reserve_bytes: 0 for no reserve, None for the default size.
             cgroup: the parent of all containers; empty if they have none that belongs to the daemon.
-            default_bytes: the default size on a host of ordinary size.
         """
         host = usage.host_capacity()
         self.cgroup = cgroup
@@ -48,10 +45,8 @@ class HostReserve:
         """Why the reserve is not in force."""
         self.containers: Capacity | None = None
         """What containers may use together. None without a reserve."""
-        self.advised_bytes = limits.default_reserve(host)
-        """What a new installation would reserve on this host."""
         if reserve_bytes is None:
-            reserve_bytes = limits.default_reserve(host, default_bytes)
+            reserve_bytes = limits.default_reserve(host)
         if reserve_bytes and host.memory_bytes - reserve_bytes < CONTAINERS_BYTES_MIN:
             self.problem = f"host-reserve leaves containers nothing of this host's {human_size(host.memory_bytes)}"
         elif reserve_bytes:

@@ -226,7 +226,7 @@ def _describe_certificate(certificate: CertificateReport) -> str:
     what = "no certificate yet" if certificate.state == "missing" else "the certificate has expired"
     error = certificate.error or "it is being ordered"
     reason = _REASONS.get(error.partition(":")[0], error if len(error) <= REASON_MAX else f"{error[:REASON_MAX]}...")
-    return f"{what}: {reason}. See {output.program} http"
+    return f"{what}: {reason}. See shoal http"
 
 
 def _published_ports(client: Client, service: str) -> list[Row]:

@@ -24,7 +24,7 @@ from cli.output import make_printable
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.apply.explain import explain_task
 from cli.swarm.deploy.apply.failures import TaskCrashed
-from cli.swarm.deploy.apply.progress import ProgressReader, is_changing_data, is_listening
+from cli.swarm.deploy.apply.progress import is_changing_data, is_listening, read_progress
 from cli.swarm.deploy.apply.returning import failure_action_of, why_staying
 from cli.swarm.deploy.apply.watch import FIRST_START_S, Watch
 from cli.swarm.deploy.model import mounts_of
@@ -58,7 +58,6 @@ class CrashWatch:
         self._client = client
         self._changes = changes
         self._earlier = earlier
-        self._reader = ProgressReader(client)
         self._watches: Mapping[str, Watch] = {}
         self._versions: dict[str, _Version] = {}
         self._live_at: dict[str, float] = {}
@@ -142,7 +141,7 @@ class CrashWatch:
     def _read_finished(self) -> None:
         """The rollout no longer looks at these."""
         watches = {name: self._watches[name] for name in self._versions if self._watches[name].finished}
-        reads = {name: partial(self._reader.read, watch.id, watch.change) for name, watch in watches.items()}
+        reads = {name: partial(read_progress, self._client, watch.id, watch.change) for name, watch in watches.items()}
         with self._client.read_ahead(reads.values()):
             for name, read in reads.items():
                 with contextlib.suppress(NotFound):  # another command has removed it

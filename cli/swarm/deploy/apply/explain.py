@@ -26,7 +26,7 @@ WAY_OUT_S: Final = 30.0
 
 def describe_way_out(stack: str) -> str:
     """Only the user can tell a broken version from one that starts slowly or migrates its data."""
-    command = output.with_target(f"{output.program} rollback {stack}")
+    command = output.with_target(f"shoal rollback {stack}")
     return f"if it is not starting or migrating, press Ctrl-C, and run {command}"
 
 

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from api.client.client import Client
-from api.errors import Conflict, InvalidArgument
+from api.errors import Conflict
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
@@ -95,10 +95,7 @@ def has_started(client: Client, successor: str, stack: str, sources: Collection[
 
 
 def _removed_writers(client: Client, sources: Collection[str]) -> list[str]:
-    try:
-        tasks = client.get("/tasks", list[TaskView], filters={"volume": sorted(sources)})
-    except InvalidArgument:  # a manager of release 0.6.0 lacks this filter
-        tasks = client.get("/tasks", list[TaskView])
+    tasks = client.get("/tasks", list[TaskView], filters={"volume": sorted(sources)})
     writers = [task for task in tasks if task.status.state in _ACTIVE and _writes_to_sources(task, sources)]
     if not writers:
         return []

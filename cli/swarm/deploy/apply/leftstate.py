@@ -56,14 +56,14 @@ def describe_interruption(client: Client, changes: Changes, *, has_takeover: boo
     if changes.stack.is_rollback:
         lines.append("To complete the rollback, run the command again")
     elif changes.current:
-        lines.append(f"To complete it, run the command again. To go back, run {output.program} rollback {stack}")
+        lines.append(f"To complete it, run the command again. To go back, run shoal rollback {stack}")
     else:
-        lines.append(f"To complete it, run the command again. To remove the stack, run {output.program} rm {stack}")
+        lines.append(f"To complete it, run the command again. To remove the stack, run shoal rm {stack}")
     return "\n".join(lines)
 
 
 def describe_takeover(stack: str) -> str:
-    return f"The leader checks them, and rolls back what fails. {output.program} history {stack} shows its verdict"
+    return f"The leader checks them, and rolls back what fails. shoal history {stack} shows its verdict"
 
 
 def find_kept(client: Client, changes: Changes) -> list[str]:
@@ -79,7 +79,7 @@ def find_kept(client: Client, changes: Changes) -> list[str]:
 def describe_kept(stack: Stack, kept: Sequence[str]) -> list[str]:
     if stack.is_rollback or not kept:
         return []
-    return [f"have the new version: {', '.join(kept)}. To go back, run {output.program} rollback {stack.name}"]
+    return [f"have the new version: {', '.join(kept)}. To go back, run shoal rollback {stack.name}"]
 
 
 def describe_site(stack: Stack, broken: Sequence[Address], reasons: Mapping[str, str]) -> list[str]:
@@ -94,13 +94,11 @@ def describe_site(stack: Stack, broken: Sequence[Address], reasons: Mapping[str,
     proxies = sorted({address.service for address in broken if not address.is_program_error})
     if proxies and not reasons:
         name = proxies[0]
-        sentences.append(
-            f"If {name} resolves names only at its start, as nginx does, run {output.program} restart {name}"
-        )
+        sentences.append(f"If {name} resolves names only at its start, as nginx does, run shoal restart {name}")
     elif stack.is_rollback:
-        sentences.append(f"To try another revision, see {output.program} history {stack.name}")
+        sentences.append(f"To try another revision, see shoal history {stack.name}")
     else:
-        sentences.append(f"To go back, run {output.program} rollback {stack.name}")
+        sentences.append(f"To go back, run shoal rollback {stack.name}")
     lines = [*(f"{address.name} is still broken: {address.state}" for address in broken), ". ".join(sentences)]
     return list(map(output.make_printable, lines))
 

@@ -5,12 +5,11 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
-from http import HTTPStatus
 
 import msgspec
 
 from api.client.client import Client
-from api.errors import Forbidden, NotFound, NotSupported
+from api.errors import NotFound
 from api.rules import httplabels, publishing
 from api.types.readiness import PortRequest, PortResponse, UrlResponse
 from api.types.swarm import PortConfig
@@ -43,7 +42,7 @@ class Prober:
         found: dict[str, list[Address]] = {}
         with self._client.read_ahead(tries[key] for key in together):
             for key in dict.fromkeys([*together, *tries]):
-                with contextlib.suppress(NotFound, NotSupported):  # another command has removed it, or an old manager
+                with contextlib.suppress(NotFound):  # another command has removed it
                     found[key] = call_with_retries(tries[key])
         return {address.name: address for key in tries for address in found.get(key, ())}
 
@@ -67,11 +66,8 @@ class Prober:
         if not routes:
             return
         responses = self._client.post(f"{service_path(service.id)}/responses", list[UrlResponse], None)
-        # A manager of release 0.5.0 does not say which routes are in maintenance.
-        in_maintenance = {host for route in routes if route.policy.maintenance for host in route.hosts}
         for response in responses:
-            is_unavailable = response.status == HTTPStatus.SERVICE_UNAVAILABLE
-            is_off = response.is_maintenance or (is_unavailable and response.host in in_maintenance)
+            is_off = response.is_maintenance
             address = verdict.judge_url(response, service.spec.name, was_page=response.url in self._statuses)
             if address.redirected_by and self._has_canary(address.service):
                 is_off = True
@@ -105,8 +101,5 @@ class Prober:
             return {}
         path = f"{service_path(service.id)}/port-responses"
         request = PortRequest(ports=ports, is_patient=all(verdict.name_port(port) in self._statuses for port in ports))
-        try:
-            responses = self._client.post(path, list[PortResponse], request)
-        except (NotFound, NotSupported, Forbidden):  # a manager of release 0.7.0 lacks this endpoint
-            return {}
+        responses = self._client.post(path, list[PortResponse], request)
         return {response.port: response for response in responses}

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from msgspec.structs import replace
-
 from api.client.client import Client
-from api.errors import Forbidden, NotFound, NotSupported
-from api.rules.rollout.judge import judge
-from api.rules.waits import parse_earlier_text
+from api.errors import NotFound
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import ServiceView, TaskView
@@ -20,26 +16,16 @@ from cli.swarm.deploy.apply.watch import job_iteration_of
 from cli.swarm.deploy.swarm import to_deployed
 
 
-class ProgressReader:
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        self._has_route = True
-
-    def read(self, service_id: str, change: ProgressRequest) -> Progress:
-        """Raises NotFound for a service that has been removed."""
-        if self._has_route:
-            try:
-                return self._client.post(f"{service_path(service_id)}/progress", Progress, change)
-            except (NotFound, NotSupported, Forbidden):  # a manager of release 0.6.0
-                self._has_route = False
-        return judge(change, *read_state(self._client, service_id))
+def read_progress(client: Client, service_id: str, change: ProgressRequest) -> Progress:
+    """Raises NotFound for a service that has been removed."""
+    return client.post(f"{service_path(service_id)}/progress", Progress, change)
 
 
-def is_stuck(reader: ProgressReader, view: ServiceView) -> bool:
+def is_stuck(client: Client, view: ServiceView) -> bool:
     """Whether the swarm has given up on the service, so that deploying the same spec should try again."""
     is_paused = to_deployed(view).update_state in ("paused", "rollback_paused")
     unchanged = ProgressRequest(template=view.spec["TaskTemplate"], iteration=job_iteration_of(view))
-    phase = reader.read(view.id, unchanged).phase
+    phase = read_progress(client, view.id, unchanged).phase
     return phase is Phase.FAILED or (is_paused and phase is not Phase.DONE)
 
 
@@ -47,7 +33,7 @@ def is_changing_data(client: Client, service: str) -> bool:
     """Whether a task of the service's present version has never been healthy, and is still changing its data."""
     try:
         return bool(call_with_retries(lambda: client.post(f"{service_path(service)}/data-changes", list[str], None)))
-    except (NotFound, NotSupported, Forbidden):  # a manager of release 0.6.0
+    except NotFound:  # another command has removed it
         return False
 
 
@@ -65,15 +51,7 @@ def read_state(client: Client, service_id: str) -> tuple[ServiceReport, list[Tas
     read_tasks = partial(tasks_of, client, service_id)
     with client.read_ahead([read_reports, read_tasks]):
         (report,), tasks = read_reports(), read_tasks()
-    return (with_earlier_waits(report, tasks) if report.waits is None else report), tasks
-
-
-def with_earlier_waits(report: ServiceReport, tasks: list[TaskView]) -> ServiceReport:
-    """A manager of release 0.6.0 sends only the texts of waits."""
-    texts = {task.id: task.status.err or "" for task in tasks if task.status.state == "pending"}
-    causes = {task_id: cause for task_id, text in texts.items() if (cause := parse_earlier_text(text)) is not None}
-    rollout = report.rollout and replace(report.rollout, wait=parse_earlier_text(report.rollout.message))
-    return replace(report, waits=causes, rollout=rollout)
+    return report, tasks
 
 
 def describe_task_reason(task: TaskView) -> str:

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import accesscontrol, httplabels, rollbacks
+from api.rules import httplabels, rollbacks
 from api.rules.specdiff import describe_differences
 from api.types.labels import SCHEDULE
 from api.types.swarm import ServiceSpec
@@ -49,11 +49,11 @@ def changes_by_others(stored: Deployed, planned_from: Deployed | None, submitted
 
 
 def _list_rollback_results(earlier: ServiceSpec, failed: ServiceSpec, stored: ServiceSpec) -> list[ServiceSpec]:
-    """What the managers may have restored. Those of release 0.7.0 keep only the protections."""
+    """What the managers may have restored."""
     # Only the managers know which of the names that the update has given up were taken since.
     taken = httplabels.hosts_of(earlier) - httplabels.hosts_of(failed) - httplabels.hosts_of(stored)
     restored = rollbacks.with_safeguards(rollbacks.without_hosts(earlier, taken, failed), failed)
-    return [earlier, accesscontrol.with_protection(earlier, failed), restored]
+    return [earlier, restored]
 
 
 def _describe_changes(known: ServiceSpec, stored: ServiceSpec) -> list[str]:

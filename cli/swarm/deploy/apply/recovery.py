@@ -106,7 +106,7 @@ class Recovery:
                 returning.add(removed)
                 unstarted.update(names)
         report = [
-            f"{name} was removed, and is not restored. {output.program} rollback {self._name} brings it back"
+            f"{name} was removed, and is not restored. shoal rollback {self._name} brings it back"
             for name in sorted(self._planner.successions.keys() - current.keys() - returning)
             if not failed.ready.issuperset(service.spec.name for service in self._planner.successions[name].successors)
         ]

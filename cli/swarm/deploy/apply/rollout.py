@@ -20,7 +20,6 @@ from api.rules.waits import has_code
 from api.types import waits
 from api.types.progress import Phase, Progress
 from api.types.swarm_views import ServiceView
-from cli import output
 from cli.output import make_printable
 from cli.progress import Progress as Display
 from cli.swarm.common.polling import Poll
@@ -28,7 +27,7 @@ from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.apply.explain import WAY_OUT_S, describe_way_out, explain_task
 from cli.swarm.deploy.apply.handover import removed_writer, unfinished_giver, wait_for_givers, wait_for_removed_writers
 from cli.swarm.deploy.apply.livecheck import LiveCheck
-from cli.swarm.deploy.apply.progress import ProgressReader, describe_task_reason, is_changing_data
+from cli.swarm.deploy.apply.progress import describe_task_reason, is_changing_data, read_progress
 from cli.swarm.deploy.apply.submit import State, Submitter
 from cli.swarm.deploy.apply.verdict import start_period_s
 from cli.swarm.deploy.apply.watch import FIRST_START_S, Watch, is_rolled_back, job_iteration_of
@@ -70,7 +69,6 @@ class Rollout:
         self._submitter = Submitter(
             client, changes, confirm, self._describe_skipped, send_logins=send_logins, ignore_majority=ignore_majority
         )
-        self._progress = ProgressReader(client)
         self._waiting = list(changes.stack.services)
         self._watches: dict[str, Watch] = {}
         self._width = max((len(service.spec.name) for service in self._waiting), default=0)
@@ -277,7 +275,9 @@ class Rollout:
         return bool(writer)
 
     def _read_progress(self, watch: Watch) -> Progress:
-        progress = self._progress.read(watch.id, replace(watch.change, is_patient=self._may_await_database(watch)))
+        progress = read_progress(
+            self._client, watch.id, replace(watch.change, is_patient=self._may_await_database(watch))
+        )
         watch.extra_watch_s = max(watch.extra_watch_s, progress.extra_watch_s)
         return progress
 
@@ -381,7 +381,7 @@ class Rollout:
         for name in sorted(self._changes.left_starting & self._changes.current.keys()):
             lines.append(
                 f"{name}: is left running, because it may be changing its data. To stop it and return to the last "
-                f"version, run {output.program} rollback {self._changes.stack.name}"
+                f"version, run shoal rollback {self._changes.stack.name}"
             )
         return InvalidArgument("\n".join(map(make_printable, [*lines, *self._describe_skipped()])))
 
@@ -408,7 +408,6 @@ class Rollout:
         return name in self._changes.current and config is not None and config.order == "start-first"
 
     def _protection_after_failure(self, name: str) -> list[str]:
-        """Managers of earlier releases roll passwords and protections back too."""
         watch, before = self._watches[name], self._changes.current.get(name)
         if before is None or next(accesscontrol.find_losses(watch.planned.labels, before.spec.labels), None) is None:
             return []

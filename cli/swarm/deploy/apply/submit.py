@@ -24,7 +24,7 @@ from api.types.swarm_views import ServiceCreated, ServiceView, TaskView
 from cli.output import make_printable
 from cli.swarm.common.logins import auth_header
 from cli.swarm.common.retry import apply_once, call_with_retries
-from cli.swarm.deploy.apply.progress import ProgressReader, is_stuck, read_state
+from cli.swarm.deploy.apply.progress import is_stuck, read_state
 from cli.swarm.deploy.apply.readback import changes_by_others, describe_deviations, with_changes_since
 from cli.swarm.deploy.apply.watch import Watch, is_rolled_back, job_iteration_of
 from cli.swarm.deploy.model import IMAGE_ID, StackService
@@ -69,7 +69,6 @@ class Submitter:
         self._describe_skipped = describe_skipped
         self._send_logins = send_logins
         self._ignore_majority = ignore_majority
-        self._progress = ProgressReader(client)
 
     def is_planned(self, name: str) -> bool:
         """Whether the plan sends the service. Any other one is sent only if it turns out to need a restart."""
@@ -124,7 +123,7 @@ class Submitter:
         if baseline.keeps_tasks:
             stuck = needs_restart(report, tasks, changes_others=bool(changed))
         else:
-            stuck = call_with_retries(partial(is_stuck, self._progress, before))
+            stuck = call_with_retries(partial(is_stuck, self._client, before))
         # A deployment that changes nothing is run in order to complete an earlier one, or to restart a service.
         is_retry = not changed and (stuck or has_unplaced_replica(report, tasks))
         is_awaited = not baseline.keeps_tasks or spec.mode != current.spec.mode or is_retry

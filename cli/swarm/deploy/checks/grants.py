@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from api.client.client import Client
-from api.errors import NotFound, NotSupported, ShoalError
+from api.errors import ShoalError
 from api.rules import httplabels
 from api.rules.grants import Scope
 from api.types.access import ADMIN, ROLE_LABEL, STACK, ClientView, GrantCheck, PlannedBuild
@@ -41,8 +41,7 @@ def require(
         if entry.get("build") is not None
     ]
     body = GrantCheck(services=[service.spec for service in stack.services], networks=stack.networks, builds=builds)
-    with contextlib.suppress(NotFound, NotSupported):  # a manager of release 0.5.0 refuses one step at a time
-        call_with_retries(lambda: client.request("POST", f"{stack_path(stack.name)}/grant-check", body))
+    call_with_retries(lambda: client.request("POST", f"{stack_path(stack.name)}/grant-check", body))
 
 
 def warn_of_new_hosts(client: Client, info: SystemInfo, stack: Stack, current: Mapping[str, Deployed]) -> list[str]:

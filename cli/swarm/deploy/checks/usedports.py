@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 
 from api.client.client import Client
-from api.errors import NotFound, NotSupported
 from api.rules import publishing
 from api.types.readiness import Listener, NodeListeners
 from api.types.swarm import PortConfig, ServiceSpec
@@ -41,10 +40,7 @@ def find_refusals(client: Client, stack: Stack, current: Mapping[str, Deployed])
             new[name] = set()
     if not any(new.values()):
         return []
-    try:
-        nodes = call_with_retries(lambda: client.get("/swarm/listeners", list[NodeListeners]))
-    except (NotFound, NotSupported):  # a manager of release 0.4.0
-        return []
+    nodes = call_with_retries(lambda: client.get("/swarm/listeners", list[NodeListeners]))
     return [
         text for service in stack.services for text in describe_collisions(service.spec, new[service.spec.name], nodes)
     ]

@@ -23,7 +23,7 @@ from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView, SpecView
 from cli.swarm.common.retry import apply_once, call_with_retries
-from cli.swarm.deploy.apply.progress import ProgressReader, is_stuck
+from cli.swarm.deploy.apply.progress import is_stuck
 from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
 from cli.swarm.deploy.model import File, Stack, StackService
 from cli.swarm.deploy.plan import plantext
@@ -173,8 +173,7 @@ class Changes:
                 continue
             if change.kind == "services" and change.verb != "remove":
                 self.changed.add(result.name)
-                # Managers of 0.5.0 do not say that a first published port replaces the tasks.
-                if not before or not after or result.effect or before.endpoint_spec != after.endpoint_spec:
+                if not before or not after or result.effect:
                     self.replaced.add(result.name)
                 refusals += self._without_node(result)
                 refusals += self._misspelled_labels(result)
@@ -214,8 +213,10 @@ class Changes:
             for name in sorted((jobs & self.current.keys()) - self.changed)
         }
         # The rollout reports a job that has been removed.
-        views, reader = read_existing(self._client, reads), ProgressReader(self._client)
-        stuck = read_existing(self._client, {name: partial(is_stuck, reader, view) for name, view in views.items()})
+        views = read_existing(self._client, reads)
+        stuck = read_existing(
+            self._client, {name: partial(is_stuck, self._client, view) for name, view in views.items()}
+        )
         return {name for name in stuck if stuck[name]}
 
     def _format_details(self, result: PlannedResult, *, show_values: bool) -> list[str]:

@@ -11,7 +11,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import NotFound, NotSupported
 from api.rules.specparts import constraints_of, with_constraints
 from api.types.dataplan import DataPlan, DataRequest, Refusal, RefusalCode
 from api.types.labels import CANARY
@@ -19,7 +18,7 @@ from api.types.volumelocations import LOCATION_LABEL
 from cli.parser import Parser
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.lock import stack_path
-from cli.swarm.deploy.model import Stack, StackService, mounts_of
+from cli.swarm.deploy.model import Stack, StackService
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 ALLOW_EMPTY: Final = "--allow-empty-volumes"
@@ -66,19 +65,6 @@ def format_advice(refusals: Sequence[Refusal], *, has_other_risks: bool = False)
 
 def request_plan(client: Client, stack: str, request: DataRequest) -> DataPlan:
     return call_with_retries(lambda: client.post(f"{stack_path(stack)}/data-plan", DataPlan, request))
-
-
-def fetch_plan(client: Client, stack: Stack, request: DataRequest) -> DataPlan:
-    """Raises NotSupported if the stack has data, and the manager runs a release that cannot decide about it."""
-    try:
-        return request_plan(client, stack.name, request)
-    except (NotFound, NotSupported):
-        if not any(mount.type != "tmpfs" for service in stack.services for mount in mounts_of(service.spec)):
-            return DataPlan()
-    raise NotSupported(
-        f"nothing was deployed: {client.target.name} runs a release before 0.5.0, and this client leaves the checks of "
-        "data to the manager. Run shoal node upgrade, or deploy with the client of that release"
-    )
 
 
 def with_returns(request: DataRequest, plan: DataPlan, names: Sequence[str]) -> DataRequest:

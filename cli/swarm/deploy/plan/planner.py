@@ -54,6 +54,8 @@ class Planner:
         """The live commits that the deployed one lacks."""
         self.newer_commits: list[str] = []
         """The plan's lines in their place, if git cannot list them."""
+        self.has_later_files = False
+        """The Compose files are committed, and are later versions of the committed ones that the stack runs."""
         self.lost_files: list[str] = []
         """The private files that the services lose from copied directories."""
         self.restricted_files: list[str] = []
@@ -166,10 +168,10 @@ class Planner:
             allow_empty=self._args.allow_empty_volumes,
             allow_empty_volumes=self._args.empty_volumes,
         )
-        data = dataplan.fetch_plan(self._client, stack, self.data_request)
+        data = dataplan.request_plan(self._client, stack.name, self.data_request)
         if self._args.return_to_data:
             self.data_request = dataplan.with_returns(self.data_request, data, self._args.return_to_data)
-            data = dataplan.fetch_plan(self._client, stack, self.data_request)
+            data = dataplan.request_plan(self._client, stack.name, self.data_request)
         self.data_request.allow_empty_volumes = [*self.data_request.allow_empty_volumes, *data.harmless]
         dataplan.apply_placements(data, stack)
         self.locations = data.locations
@@ -297,7 +299,7 @@ class Planner:
             return changes
         lost = safeguards.list_lost_protections(guarded, present.specs)
         if kept and changes.lines:
-            again = f"{output.program} rollback {self._name} {self.rollback_to}"
+            again = f"shoal rollback {self._name} {self.rollback_to}"
             output.warn(f"the rollback keeps {', '.join(kept)}. To remove that too, run {again} afterwards")
         elif kept:  # nothing else would change, so the user can only mean these, such as a wrong allow list
             exact = Revert(self._name, specs, present, new_files)

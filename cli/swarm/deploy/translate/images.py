@@ -11,7 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError, Upstream
+from api.errors import InvalidArgument, NotFound, ShoalError, Upstream
 from api.rules.specparts import with_container
 from api.types.auth import LIMIT_REACHED, LOGIN_REFUSED
 from api.types.build import BuildKey
@@ -142,7 +142,7 @@ def keep_equal_build(client: Client, service: StackService, current: Deployed | 
 def _build_key(client: Client, image: str) -> str:
     try:
         return client.get("/build/key", BuildKey, image=image).key
-    except (NotFound, NotSupported):  # a manager of release 0.4.0 has no keys
+    except NotFound:  # this manager lacks the image
         return ""
 
 

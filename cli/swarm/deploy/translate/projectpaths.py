@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from functools import cache, partial
 
 from api.client.client import Client
-from api.errors import Forbidden, InvalidArgument, NotFound, NotSupported
+from api.errors import InvalidArgument
 from api.rules.placeholders import PLACEHOLDER_BYTES_MAX, PLACEHOLDERS
 from api.types.readiness import ComposeContainers
 from api.types.swarm import ServiceSpec
@@ -87,8 +87,5 @@ def _list_volumes(client: Client, stack: str) -> frozenset[str]:
     return frozenset(names)
 
 
-def _find_compose_containers(client: Client, stack: str) -> ComposeContainers | None:
-    try:
-        return call_with_retries(lambda: client.get(f"{stack_path(stack)}/compose-containers", ComposeContainers))
-    except (NotFound, NotSupported, Forbidden):  # a manager of release 0.6.0
-        return None
+def _find_compose_containers(client: Client, stack: str) -> ComposeContainers:
+    return call_with_retries(lambda: client.get(f"{stack_path(stack)}/compose-containers", ComposeContainers))

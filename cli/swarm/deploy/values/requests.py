@@ -5,8 +5,6 @@ from __future__ import annotations
 import shlex
 
 from api.client.client import Client
-from api.errors import NotSupported
-from api.types.system import SystemInfo
 from api.types.values import ValuesBody, ValuesView
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.lock import Lock, stack_path
@@ -24,18 +22,7 @@ def read_names(client: Client, stack: str) -> Stored:
     return Stored(call_with_retries(lambda: client.get(f"{stack_path(stack)}/value-names", ValuesView)))
 
 
-def check_release(client: Client, body: ValuesBody) -> None:
-    """Raises NotSupported if the client's manager is too old for this change."""
-    # That manager would ignore the new fields, and report a success. A later one checks the other managers itself.
-    if body.changes_files and call_with_retries(lambda: client.get("/info", SystemInfo)).shoal_version.startswith(
-        "0.7."
-    ):
-        raise NotSupported("this change of a stored file needs release 0.8.0 on all managers")
-
-
 def write(client: Client, stack: str, lock: Lock, body: ValuesBody) -> None:
-    """Raises NotSupported if a manager is too old for it."""
-    check_release(client, body)
     body.token = lock.token
     call_with_retries(lambda: client.request("POST", f"{stack_path(stack)}/values", body))
 

@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Forbidden, NotSupported
+from api.errors import Forbidden
 from api.types.image import MissingDirectories
-from cli.swarm.deploy.checks.assets import check_release, find_warnings
+from cli.swarm.deploy.checks.assets import find_warnings
 from cli.swarm.deploy.translate.lookups import ImageLookups
 from tests.support.controlapi import spec
 
@@ -22,13 +22,3 @@ IMAGE, REFUSAL = Mock(id="sha256:app"), Forbidden("your role does not allow this
 def test_a_user_who_may_not_look_into_the_image_gets_a_plan_without_the_warning(responses, count: int) -> None:
     client = Mock(get=Mock(side_effect=responses))
     assert len(find_warnings(ImageLookups(client), replace(spec(), labels={"shoal.assets": "/www"}))) == count
-
-
-def test_the_label_is_refused_only_for_a_manager_that_would_ignore_it() -> None:
-    labelled = replace(spec(), labels={"shoal.assets": "/www"})
-    with pytest.raises(NotSupported, match=r"needs release 0\.7\.0 on all nodes, and the manager runs 0\.6\.0"):
-        check_release("0.6.0", labelled, before=spec())
-    check_release("0.6.0", labelled, before=labelled)
-    check_release("0.6.0", spec(), before=None)
-    check_release("0.7.0", labelled, before=None)
-    check_release("0.10.0", labelled, before=None)

@@ -88,7 +88,7 @@ def test_a_hint_fits_the_cause(error, check_output, said, unsaid):
 def test_only_commands_for_the_swarm_get_the_users_context(monkeypatch):
     for flag in ("target_flag", "docker_flag"):
         monkeypatch.setattr(output, flag, ["--context", "my prod"])
-    text = "run shoald rollback shop, or docker node ls. On w1: docker volume rm a, shoal doctor\n  | shoal deploy"
+    text = "run shoal rollback shop, or docker node ls. On w1: docker volume rm a, shoal doctor\n  | shoal deploy"
     assert output.with_target(text) == (
         "run shoal --context 'my prod' rollback shop, or docker --context 'my prod' node ls. "
         "On w1: docker volume rm a, shoal doctor\n  | shoal deploy"

@@ -7,7 +7,7 @@ import argparse
 import msgspec
 import pytest
 
-from api.errors import Conflict, InvalidArgument, Unavailable
+from api.errors import Conflict, Unavailable
 from cli.swarm import volume, volumestart
 from cli.swarm.deploy.apply import handover
 from tests.unit.data.stacks import mounting, plan, stack_of
@@ -37,16 +37,6 @@ def test_a_renamed_service_waits_until_the_old_task_has_ended() -> None:
     assert manager.states == ["unread"]
     with pytest.raises(Conflict, match="t1 of a removed service still writes"):
         handover.wait_for_removed_writers(Manager("running"), sources, -1)
-
-
-def test_a_manager_without_the_filter_for_volumes_is_asked_for_all_tasks() -> None:
-    class EarlierManager(Manager):
-        def get(self, path, kind, filters=None):
-            if filters:
-                raise InvalidArgument("invalid filter 'volume'")
-            return super().get(path, kind)
-
-    assert handover.removed_writer(EarlierManager("running"), {"v"}) == "task t1 of a removed service"
 
 
 def test_a_deployment_waits_for_the_task_of_a_service_that_is_scaled_to_0() -> None:

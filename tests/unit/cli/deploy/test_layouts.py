@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.rules.directories import describe_archive
-from api.types.stacks import Origin, Result, RevisionView, StackHistory
+from api.types.stacks import Origin, Result, RevisionBody, RevisionView, StackHistory
 from api.types.swarm import DIRECTORY, ContainerSpec, FileTarget, SecretReference, ServiceSpec, TaskSpec
 from api.types.values import (
     CopyUse,
@@ -155,8 +155,9 @@ def test_a_rebased_commit_is_not_lost_and_a_newer_one_needs_no_history(tmp_path)
     time = git.commit_time(tmp_path)
     revision = RevisionView(number=1, time="", result=Result.SUCCEEDED, commit="abc", origin=Origin(commit_time=time))
     history = StackHistory(revisions=[revision])
-    assert origin.describe_newer_commits(history, time - 1, ["web"]) == ["the live commit abc is newer than this one"]
-    assert origin.describe_newer_commits(history, time, ["web"]) == []
+    for deployed, lines in (time - 1, ["the live commit abc is newer than this one"]), (time, []):
+        body = RevisionBody(commit=git.describe(tmp_path), origin=Origin(commit_time=deployed))
+        assert origin.describe_newer_commits(tmp_path, history, body, ["web"]) == lines
 
 
 def test_with_a_record_of_release_0_7_0_a_file_is_dropped_beside_an_optional_one(tmp_path, monkeypatch, capsys):

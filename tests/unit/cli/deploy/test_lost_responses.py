@@ -14,14 +14,13 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.client.target import Target
-from api.errors import InvalidArgument, NotSupported, Unavailable
+from api.errors import InvalidArgument, Unavailable
 from api.server.app import App
 from api.server.routers import overview, plan, secret, service, task
 from api.types.secret import DependencySpec
 from api.types.swarm import ReplicatedJob, ReplicatedService, ServiceMode, ServiceSpec, UpdateConfig
 from cli.progress import Progress
 from cli.swarm.deploy.apply.rollout import Rollout
-from cli.swarm.deploy.lock import hold_lock
 from cli.swarm.deploy.model import STACK, File, Stack, StackService
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.swarm import services_of
@@ -185,22 +184,6 @@ async def test_a_change_after_the_plan_is_not_overwritten(tmp_path: Path, when: 
 
     async with served(tmp_path) as (_, target):
         await asyncio.to_thread(run)
-
-
-def test_managers_before_release_0_4_0_are_refused_before_any_change() -> None:
-    methods = []
-
-    class OldManager:
-        def request(self, method, path, body=None, **query):
-            methods.append(method)
-            raise NotSupported("page not found")
-
-    with (
-        pytest.raises(NotSupported, match=r"Install 0\.4\.0 on all nodes first"),
-        hold_lock(OldManager(), "shop", timeout_s=1, dry_run=False),
-    ):
-        pass
-    assert methods == ["GET"]
 
 
 async def test_only_a_new_misspelled_label_is_refused(tmp_path: Path) -> None:

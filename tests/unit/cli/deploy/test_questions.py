@@ -1,31 +1,99 @@
-"""Who is asked before a deployment goes back in time."""
+"""What a deployment or a rollback needs confirmation for. integration/swarm/test_confirmation.py has git's part."""
 
 from types import SimpleNamespace
 
 import pytest
 
-from cli import prompt
+from api.rules import publishing
+from api.types.stacks import Result, RevisionView, StackHistory
+from api.types.swarm import (
+    ContainerSpec,
+    EndpointSpec,
+    NetworkAttachmentConfig,
+    PortConfig,
+    SecretReference,
+    ServiceSpec,
+    TaskSpec,
+)
 from cli.swarm.deploy import questions
+from cli.swarm.deploy.apply.verdict import Address
+from cli.swarm.deploy.plan import safeguards, withdrawals
 
-NOTHING = {name: [] for name in ("lost_files", "restricted_files", "lost_safeguards", "removed_safeguards")}
-NEWER = "This replaces a newer commit that shop runs now, so git pull may be missing."
-KNOWN = "This takes away 1 commit that shop runs now."
+ROUTE = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
+ALLOW = ROUTE | {"shoal.http.allow": "10.0.0.0/8"}
+SERVED = Address(name="https://shop.test", service="shop_web", host="shop.test", works=True, state="200 OK")
+LISTS = ("lost_files", "restricted_files", "lost_safeguards", "lost_commits", "newer_commits")
+
+
+def web(labels=None, *, secret="", address="", network=""):
+    secrets = [SecretReference(secret_name=secret)] if secret else []
+    networks = [NetworkAttachmentConfig(target=network)] if network else []
+    ports = [PortConfig(protocol="tcp", target_port=80, published_port=8080)] if address else []
+    return ServiceSpec(
+        name="shop_web",
+        labels=(labels or {}) | ({f"{publishing.PREFIX}8080": address} if address else {}),
+        task_template=TaskSpec(container_spec=ContainerSpec(image="busybox", secrets=secrets), networks=networks),
+        endpoint_spec=EndpointSpec(ports=ports),
+    )
+
+
+def list_losses(present, planned, *, deployed=None, working=(SERVED,), pruned=False, **facts):
+    """`deployed`: the spec of the last revision, if a command has changed the service since."""
+    changed, removed = ([], ["shop_web"]) if pruned else ([planned], [])
+    defaults = {name: [] for name in LISTS} | {"rollback_to": 0, "has_later_files": False}
+    planner = SimpleNamespace(
+        **defaults | facts,
+        withdrawals=withdrawals.find({"shop_web": present}, changed, removed),
+        removed_safeguards=safeguards.list_lost_protections(changed, {"shop_web": present}),
+    )
+    changes = SimpleNamespace(
+        stack=SimpleNamespace(name="shop"),
+        current={"shop_web": SimpleNamespace(spec=present)},
+        changed_specs=lambda: changed,
+        removed_names=removed,
+    )
+    revision = RevisionView(
+        number=1, time="", result=Result.SUCCEEDED, services=[deployed or present], planned=["shop_web"]
+    )
+    history = StackHistory(revisions=[revision], present=[present])
+    return " ".join(questions.list_losses(planner, changes, history, working))
 
 
 @pytest.mark.parametrize(
-    ("is_typed", "is_interactive", "lost_commits", "expected"),
+    ("present", "planned", "facts", "expected"),
     [
-        pytest.param(True, True, [], [NEWER], id="a person, before git fetch"),
-        pytest.param(True, False, ["abc"], [KNOWN], id="a person with tee, after git fetch"),
-        pytest.param(False, True, [], [], id="a script on a terminal gets no new question"),
-        pytest.param(False, True, ["abc"], [KNOWN], id="and keeps the one that it had"),
-        pytest.param(False, False, ["abc"], [], id="CI"),
+        (web(ALLOW), web(ROUTE), {}, "takes away the allow protection of shop.test"),
+        (web(ROUTE), web(), {}, "takes away shop.test, where shop serves now"),
+        (web(ALLOW), web(ROUTE), {"has_later_files": True, "deployed": web(ROUTE)}, "the allow protection"),
+        (web(), web(), {"newer_commits": ["a"], "has_later_files": True}, "replaces a newer commit"),
+        (web(), web(), {"lost_commits": ["a", "b"]}, "takes away 2 commits"),
+        (web(), web(), {"lost_files": ["auth.conf"], "has_later_files": True}, "auth.conf, which this clone lacks"),
+        (web(secret="new"), web(secret="old"), {"deployed": web(secret="old")}, "the secret new, which docker"),
+        (web(address="127.0.0.1"), web(address="0.0.0.0"), {"has_later_files": True}, "opens port 8080/tcp"),
+        (web(address="127.0.0.1"), web(network="host"), {}, "opens port 8080/tcp"),
+        (web(address="127.0.0.1"), web(address="0.0.0.0"), {"rollback_to": 1}, "opens port 8080/tcp"),
+        (web(), web(), {"rollback_to": 1, "lost_safeguards": ["the backup schedule of db"]}, "the backup schedule"),
     ],
 )
-def test_a_newer_commit(monkeypatch, is_typed, is_interactive, lost_commits, expected):
-    asked = []
-    monkeypatch.setattr(prompt, "is_typed_by_person", lambda: is_typed)
-    monkeypatch.setattr(prompt, "is_interactive", lambda: is_interactive)
-    monkeypatch.setattr(prompt, "confirm", lambda statement: asked.append(statement) is None)
-    questions.confirm_losses(SimpleNamespace(**NOTHING, newer_commits=["abc"], lost_commits=lost_commits), "shop")
-    assert asked == expected
+def test_it_needs_confirmation(present, planned, facts, expected):
+    assert expected in list_losses(present, planned, **facts)
+
+
+@pytest.mark.parametrize(
+    ("present", "planned", "facts"),
+    [
+        pytest.param(web(ROUTE), web(ALLOW), {}, id="a new access rule"),
+        pytest.param(web(ALLOW), web(ROUTE), {"has_later_files": True}, id="a committed removal of an access rule"),
+        pytest.param(web(ROUTE), web(), {"has_later_files": True}, id="a committed removal of an address"),
+        pytest.param(web(ROUTE), web(), {"working": ()}, id="an address that does not work"),
+        pytest.param(web(ALLOW), None, {"pruned": True}, id="--prune"),
+        pytest.param(web(ROUTE), web(), {"rollback_to": 1}, id="a rollback to before a route"),
+        pytest.param(web(secret="old"), web(secret="new"), {}, id="a rotation by the file"),
+        pytest.param(web(secret="new"), web(secret="newer"), {"deployed": web(secret="old")}, id="a further rotation"),
+        pytest.param(web(secret="new"), web(secret="new"), {"deployed": web(secret="old")}, id="the file follows"),
+        pytest.param(web(address="0.0.0.0"), web(address="127.0.0.1"), {}, id="a port becomes private"),
+        pytest.param(web(address="127.0.0.1"), web(), {}, id="a private port is closed"),
+    ],
+)
+def test_it_needs_none(present, planned, facts):
+    assert list_losses(present, planned, **facts) == ""

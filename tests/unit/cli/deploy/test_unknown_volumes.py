@@ -11,7 +11,7 @@ from api.types.auth import LIMIT_REACHED
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec, UpdateConfig
 from api.types.volumeviews import Images
 from cli.swarm.deploy.model import STACK, StackService
-from cli.swarm.deploy.translate import anonymous, earlierdefaults
+from cli.swarm.deploy.translate import anonymous, deferred
 from cli.swarm.deploy.translate.images import may_arrive_unread
 from cli.swarm.deploy.translate.lookups import ImageLookups
 
@@ -69,7 +69,7 @@ def update(monkeypatch, before, after, *, directories=(), order="stop-first"):
 
     service = StackService(spec=make_spec(after), after=[], directories=list(directories))
     current = SimpleNamespace(id="id", spec=make_spec(before))
-    notes = earlierdefaults.name_anonymous_volumes(ImageLookups(LimitedManager()), service, current, dict)
+    notes = deferred.name_anonymous_volumes(ImageLookups(LimitedManager()), service, current, dict)
     return service.risks, notes
 
 

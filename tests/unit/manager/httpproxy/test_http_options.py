@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import msgspec
 import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
 from api.rules import httplabels, httppolicy
-from api.types.httpproxy import HttpAccessControl, HttpBackend, RateLimit
+from api.types.httpproxy import HttpBackend, RateLimit
 from api.types.objects import NodeDescription, Service
 from api.types.secret import DependencySpec, Kind, Secret
 from api.types.swarm import ServiceSpec
-from base.supervise import run_alongside
 from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import NetworkState
 from manager.httpproxy import dnssettings
-from manager.httpproxy.loop import CertificateLoop
 from manager.httpproxy.report import proxy_problems, route_report
 from manager.httpproxy.routes import route_of
 from manager.labels import names
@@ -28,7 +24,6 @@ from tests.support import manager_networks as nets
 from tests.support.controlapi import api, spec
 from tests.support.manager_store import new_store
 from tests.support.users import BCRYPT, SHA512
-from tests.support.waiting import DEADLINE_S
 
 
 def routed(options: dict[str, str], name: str = "web") -> ServiceSpec:
@@ -153,17 +148,6 @@ async def test_secrets_and_configs_of_a_route_must_be_valid_and_cannot_be_remove
         await DependencyMutations(store).remove(ops.RemoveDependency(kind=kind, ref="good"))
     with pytest.raises(Conflict, match=r"route a\.test is already in use"):
         await writes.create_service(ops.CreateService(spec=routed({"host": "a.test"}, "other")))
-
-
-async def test_a_table_that_older_managers_cannot_read_exists_while_a_route_is_protected() -> None:
-    store, _ = new_store()
-    await nets.fill(store, Service(id="web", spec=routed({})))
-    async with run_alongside(CertificateLoop(store, lambda _: True).run()):
-        for options, expected in (({"allow": "::1"}, True), ({"compress": "true"}, False)):
-            async with asyncio.timeout(DEADLINE_S), store.watch(("http_access_control",)) as watch:
-                await nets.fill(store, replace(store.view().get(Service, "web"), spec=routed(options)))
-                await watch.next()
-            assert bool(store.view().all(HttpAccessControl)) == expected
 
 
 async def test_nodes_get_the_hashes_once_the_secret_exists_and_do_not_store_them() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from api.types.alerts import FIRING, Mailbox, Silence
 from api.types.overview import flatten_problems
-from api.types.usage import ForwardedCounts, NodeUsage, ProxyUsage, RequestCounts, RouteTraffic
+from api.types.usage import NodeUsage, ProxyUsage, RouteTraffic
 from base.clock import NS, parse_time
 from manager.alerts import decide
 from manager.problems.causes import group_by_cause
@@ -252,26 +252,6 @@ def test_each_route_is_judged_by_itself():
         "The site shop.test/api is down",
     }
     assert DOWN in site.run(120, Client(1, fails=1), api)
-
-
-def test_the_errors_that_a_node_of_the_last_release_reports_count():
-    site, rule = Site(), FailingRequests()
-    for number in range(6):
-        counts, forwarded = RequestCounts(100 * number, 3 * number), ForwardedCounts(10 * number, 10 * number)
-        proxy = ProxyUsage(services={site.service.id: counts}, forwarded={site.service.id: forwarded})
-        rule.read(site.view, {"n1": NodeUsage(http_proxy=proxy)}, NOW + 5 * number * NS)
-    (problem,) = rule.problems
-    assert (problem.what, problem.why) == ("web fails 30% of its requests", "of 50 requests in 20 s, 15 got status 5xx")
-
-
-@pytest.mark.parametrize(("responses", "expected"), [(0, ["web fails 100% of its requests", DOWN]), (1, [])])
-def test_a_hang_behind_a_node_of_the_last_release_counts(responses, expected):
-    site, rule = Site(), FailingRequests()
-    for number in range(12):
-        counts, forwarded = RequestCounts(10 * number, 0), ForwardedCounts(10 * number, responses * number)
-        proxy = ProxyUsage(services={site.service.id: counts}, forwarded={site.service.id: forwarded})
-        rule.read(site.view, {"n1": NodeUsage(http_proxy=proxy)}, NOW + 5 * number * NS)
-    assert [problem.what for problem in rule.problems] == expected
 
 
 def test_one_slow_response_does_not_resolve_a_hang():

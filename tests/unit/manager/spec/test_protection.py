@@ -17,7 +17,6 @@ from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import entries_of
 from manager.httpproxy import checks, renewal, x509
 from manager.httpproxy.retained import routes_in_force
-from manager.httpproxy.routes import route_of
 from manager.spec import protection
 from tests.support import manager_networks as nets
 from tests.support.controlapi import api, spec
@@ -269,20 +268,6 @@ async def test_an_address_may_be_replaced_at_once_but_no_list_grows(before, afte
     site = await Site().create(release("1", {"allow": before}))
     await site.update(release("2", {"allow": after}))
     assert site.policy().allow == allowed
-
-
-async def test_a_route_that_a_leader_of_0_4_0_has_closed_for_older_nodes_is_served() -> None:
-    site = await Site().create(release("1", ADMIN))
-    await site.update(release("2", CODE))
-    sent = route_of(site.store.view(), site.service, [site.task])
-    first, second = sent.routes
-    assert (first.paths, first.policy.maintenance) == (["/code/admin/"], False)
-    closed = replace(first, policy=replace(first.policy, maintenance=True), closed_on_older_nodes=True)
-    sent = replace(sent, routes=[closed, second])
-    assert [(route.policy.stripped, route.policy.maintenance) for route in sent.served] == [
-        (("/code/",), False),
-        ((), False),
-    ]
 
 
 async def test_only_a_named_prefix_is_stripped_in_place_of_the_own() -> None:

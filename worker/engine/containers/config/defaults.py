@@ -36,8 +36,6 @@ class Defaults(msgspec.Struct, frozen=True):
     """Seconds."""
     replace_docker: bool = False
     """Links and paths have the names that dockerd gives them."""
-    rotate_logs: bool = False
-    """json-file logs without `max-size` are rotated too. This is no setting; see daemon/newdefaults.py."""
     task_pids_limit: int = 0
     """For tasks and build steps without a limit of their own. It follows from the setting `host-reserve`."""
     task_cgroup_parent: str = ""

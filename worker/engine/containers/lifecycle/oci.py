@@ -265,11 +265,11 @@ def tmpfs_options(text: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys([*defaults, *(option for option in wanted if option != "defaults")]))
 
 
-def process_io(record: ContainerRecord, layout: Layout, *, rotate_logs: bool = False) -> ProcessIO:
+def process_io(record: ContainerRecord, layout: Layout) -> ProcessIO:
     """How the main process is wired."""
     log = record.host_config.log_config
     to_file = log.type != "none"
-    largest, files = log_file_limits(log, rotate=rotate_logs) if to_file else (0, 1)
+    largest, files = log_file_limits(log) if to_file else (0, 1)
     return ProcessIO(
         tty=record.config.tty,
         stdin=record.config.open_stdin,

@@ -182,7 +182,7 @@ class Starter:
             bundle=deps.layout.bundle(record.id),
             spec=apply(build(build_settings(record, deps.layout, around, deps.host), deps.host), around.edits),
             io=replace(
-                process_io(record, deps.layout, rotate_logs=deps.defaults.rotate_logs),
+                process_io(record, deps.layout),
                 owner=deps.remap_of(record).ids.root,
                 fence=fence,
             ),

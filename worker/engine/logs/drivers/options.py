@@ -28,7 +28,7 @@ SPOOL_FILES, SPOOL_BYTES = 5, 20 * 1024 * 1024
 """Size of the log file for a remote driver until its lines are sent, and for `local` for good, by default: as with
 dockerd."""
 ROTATED_FILES, ROTATED_SIZE = 5, "50m"
-"""The default rotation of json-file logs on a new installation."""
+"""The default rotation of json-file logs."""
 
 _DETAILS = frozenset({"labels", "labels-regex", "env", "env-regex", "tag"})
 _GENERAL = frozenset(
@@ -175,10 +175,10 @@ def log_limits(options: Mapping[str, str], *, cache: bool = False) -> tuple[int,
     return largest, files
 
 
-def log_file_limits(config: LogConfig, *, rotate: bool = False) -> tuple[int, int]:
-    """The rotation of the log file: (bytes, files). `rotate`: also for a json-file log without `max-size`."""
+def log_file_limits(config: LogConfig) -> tuple[int, int]:
+    """The rotation of the log file: (bytes, files)."""
     options = config.config or {}
-    if rotate and config.type == "json-file" and not options.get("max-size"):
+    if config.type == "json-file" and not options.get("max-size"):
         options = {"max-file": str(ROTATED_FILES), **options, "max-size": ROTATED_SIZE}
     if config.type == "local":
         options = {"max-size": str(SPOOL_BYTES), "max-file": str(SPOOL_FILES), **options}

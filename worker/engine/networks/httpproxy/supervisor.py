@@ -25,7 +25,7 @@ import msgspec
 from api.errors import Internal, ShoalError
 from api.types.dataplane import OverlayService
 from api.types.httpproxy import HostCertificate, HttpListeners, HttpUsers
-from api.types.usage import ForwardedCounts, ProxyUsage, RequestCounts
+from api.types.usage import ProxyUsage, RequestCounts
 from base.oldcode import replaced_files
 from base.supervise import OnFailure, TaskOwner
 from base.taskhealth import mark_busy
@@ -120,17 +120,12 @@ class HttpProxy:
             return None
         error = self._error or next(iter(self._certificates.rejected.values()), "")
         counts: dict[str, RequestCounts] = {}
-        forwarded: dict[str, ForwardedCounts] = {}
         for pool, pool_counters in self._counters.items():
-            passed, begun = forwarded.get(service_of(pool), (0, 0))
-            forwarded[service_of(pool)] = ForwardedCounts(passed + pool_counters.forwarded, begun + pool_counters.begun)
             requests, errors = counts.get(service_of(pool), (0, 0))
             counts[service_of(pool)] = RequestCounts(requests + pool_counters.requests, errors + pool_counters.errors)
         unreachable = {service_of(pool) for pool in self._unreachable if self._desired.servers.get(pool)}
         routes = self._traffic.report(self._desired.servers)
-        return ProxyUsage(
-            error=error, services=counts, unreachable=sorted(unreachable), forwarded=forwarded, routes=routes
-        )
+        return ProxyUsage(error=error, services=counts, unreachable=sorted(unreachable), routes=routes)
 
     async def apply(self, assignment: Assignment | None) -> None:
         """On return, no new request goes to a task that is not serving. None stops the proxy. Failures are reported by
