@@ -21,11 +21,15 @@ def list_commands_and_flags(reference):
     return {*flags, *(f"{command} {flag}" for command, names in flags.items() for flag in names)}
 
 
-def test_no_command_or_flag_of_the_last_release_is_gone():
+def test_no_command_or_flag_of_the_last_release_goes_without_an_upgrade_step():
     require(RELEASES[0])
     released = list_commands_and_flags(run_git(ROOT, "show", f"{RELEASES[0].commit}:{COMMANDS}"))
     assert {"shoal deploy -f", "shoal node add --manager", "The daemon --data-root"} <= released
-    assert released - list_commands_and_flags((ROOT / COMMANDS).read_text()) == set()
+    changes = (ROOT / "CHANGELOG.md").read_text().partition(f"\n## {RELEASES[0].version}\n")[0]
+    steps = changes.partition("**What you must do**")[2].partition("\n**")[0]
+    assert steps
+    gone = released - list_commands_and_flags((ROOT / COMMANDS).read_text())
+    assert [name for name in gone if f"`{name.removeprefix('The daemon ')}`" not in steps] == []
 
 
 @pytest.mark.parametrize(
