@@ -224,3 +224,23 @@ async def test_a_slow_client_makes_an_endless_worker_wait() -> None:
     await run_with_progress(work, send)
     assert len(taken) == reported, "all of it was sent"
     assert PENDING_MAX <= reported <= PENDING_MAX + 4
+
+
+def without_first_layer(image: TestImage, name: str) -> bytes:
+    manifest = [{"Config": "config.json", "RepoTags": ["squashed:1"], "Layers": [name, "top.tar"]}]
+    content = {"top.tar": image.layers[1], "config.json": image.config}
+    return files(content | {"manifest.json": json.dumps(manifest).encode()})
+
+
+@pytest.mark.parametrize("name", ["base.tar", ""])
+async def test_an_archive_may_omit_only_a_layer_that_the_daemon_has(host: Host, service: ImageService, name) -> None:
+    base = two_layers()
+    image = TestImage([base.layers[0], files({"c": b"3"})])
+    with pytest.raises(InvalidArgument, match=f"{name!r} is missing"):
+        await service.load(stream(without_first_layer(image, name)), Messages().append)
+    assert not host.store.index.images
+    await service.load(stream(docker_archive(base)), Messages().append)
+    assert await service.load(stream(without_first_layer(image, name)), Messages().append) == [image.id]
+    lower, upper = (await host.store.resolve("squashed:1")).layers
+    assert lower == (await host.store.resolve(base.id)).layers[0]
+    assert (upper / "c").read_bytes() == b"3"

@@ -42,11 +42,17 @@ class Part(msgspec.Struct, frozen=True):
     size: int
 
 
+class OmittedLayer(msgspec.Struct, frozen=True):
+    """A layer whose file the archive lacks. Tools leave out the layers that the daemon has already."""
+
+    name: str
+
+
 class ArchivedImage(msgspec.Struct, frozen=True):
     """An image of an archive."""
 
     config: bytes
-    layers: tuple[Part, ...]
+    layers: tuple[Part | OmittedLayer, ...]
     """Lowest first; each may be compressed."""
     references: tuple[Reference, ...]
     parent: str = ""
@@ -127,8 +133,11 @@ class Archive:
     def _get_member(self, name: str) -> Part:
         part = self._find_member(name)
         if part is None:
-            raise InvalidArgument(f"invalid image archive: {name!r} is missing")
+            raise missing_member_error(name)
         return part
+
+    def _find_layer(self, name: str) -> Part | OmittedLayer:
+        return self._find_member(name) or OmittedLayer(name)
 
     def _read(self, name: str) -> bytes:
         part = self._get_member(name)
@@ -162,7 +171,7 @@ class Archive:
         what = "image archive: manifest.json"
         for entry in documents.decode(self._read("manifest.json"), list[_ManifestEntry], what):
             references = tuple(reference.parse(text).tagged() for text in entry.repo_tags)
-            layers = tuple(map(self._get_member, entry.layers))
+            layers = tuple(map(self._find_layer, entry.layers))
             yield ArchivedImage(self._read(entry.config), layers, references, entry.parent)
 
     def _blob_path(self, digest: str) -> str:
@@ -212,8 +221,12 @@ class Archive:
     def _oci_image(self, manifest: Manifest, references: tuple[Reference, ...]) -> ArchivedImage:
         if manifest.config is None:
             raise InvalidArgument("invalid image archive: an index within an index")
-        layers = tuple(self._get_member(self._blob_path(layer.digest)) for layer in manifest.layers)
+        layers = tuple(self._find_layer(self._blob_path(layer.digest)) for layer in manifest.layers)
         return ArchivedImage(self._read(self._blob_path(manifest.config.digest)), layers, references)
+
+
+def missing_member_error(name: str) -> InvalidArgument:
+    return InvalidArgument(f"invalid image archive: {name!r} is missing")
 
 
 def _annotated_names(descriptor: Descriptor) -> tuple[Reference, ...]:

@@ -15,7 +15,7 @@ from api.errors import InvalidArgument, NotFound
 from base.ids import short_id
 from worker.engine.files.compression import LayerReader
 from worker.engine.files.threadpipe import open_blocking_stream
-from worker.engine.images.archive import Archive, ArchivedImage, ArchiveReader, Part
+from worker.engine.images.archive import Archive, ArchivedImage, ArchiveReader, OmittedLayer, Part, missing_member_error
 from worker.engine.images.ingestion import Ingestion, Progress
 from worker.engine.images.layers import Unpacked
 from worker.engine.images.model import ReferenceRecord, parse_config
@@ -138,8 +138,11 @@ class Loader:
             raise InvalidArgument("invalid image archive: configuration and manifest name different numbers of layers")
         async with self._store.ingest() as ingestion:
             for layer, diff_id in zip(image.layers, config.rootfs.diff_ids, strict=True):
-                if not ingestion.reuse_layer(diff_id):
-                    await self._add_layer(ingestion, layer, diff_id, early, progress)
+                if ingestion.reuse_layer(diff_id):
+                    continue
+                if isinstance(layer, OmittedLayer):
+                    raise missing_member_error(layer.name)
+                await self._add_layer(ingestion, layer, diff_id, early, progress)
             loaded = await ingestion.register(image.config, names, brought=True, documents=image.documents)
             pins.pin(loaded)
         return loaded
