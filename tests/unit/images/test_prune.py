@@ -47,3 +47,16 @@ async def test_only_one_prune_runs_at_a_time(host: Host, monkeypatch: pytest.Mon
     monkeypatch.setattr(host.store, "remove", meanwhile)
     assert (await service.prune({})).images_deleted is not None
     assert len(refused) == 1
+
+
+@pytest.mark.parametrize(
+    ("used", "kept"),
+    [(["b:1"], ["b:1"]), (["a", "docker.io/library/b:1"], ["a:latest", "b:1"]), (["moved:1"], ["c:1"])],
+)
+async def test_a_prune_keeps_the_tags_that_containers_use(host: Host, used: list[str], kept: list[str]) -> None:
+    service, image = ImageService(host.store), two_layers()
+    await service.load(stream(docker_archive(image, "a:latest", "b:1", "c:1")), Messages().append)
+    await host.store.hold(image.id, "container")
+    host.store.named_by_containers = lambda: [(name, image.id) for name in [*used, image.id]]
+    await service.prune({"dangling": ["false"]})
+    assert [name.familiar() for name in host.store.index.references_of(image.id)] == kept

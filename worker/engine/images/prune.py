@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import contextlib
+from collections.abc import Iterable, Mapping, Sequence
 
-from api.errors import Conflict, NotFound
+from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.image import ImagePruneReport, ImageRemoved
 from api.wire.filters import boolean_filter
 from api.wire.pruning import Pruning
+from worker.engine.images import reference
 from worker.engine.images.filters import created_ns
 from worker.engine.images.model import Index, labels_of
+from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 
 
@@ -30,6 +33,23 @@ def find_unused(index: Index, wanted: Pruning, *, tagged: bool) -> list[str]:
         if (created or wanted.until_ns is None) and wanted.takes(created, labels_of(config)):
             unused.append(record.id)
     return unused
+
+
+def find_used_names(index: Index, named: Iterable[tuple[str, str]]) -> set[Reference]:
+    """The names by which containers know their images. `named`: as `ImageStore.named_by_containers`. Pure."""
+    used = set()
+    for text, image in set(named):
+        for part in {text, text.partition("@")[0]}:  # NAME:TAG@DIGEST uses both
+            with contextlib.suppress(InvalidArgument):  # an ID
+                name = reference.parse(part).tagged()
+                if image in index.images_of(str(name)):  # a tag may have moved on to another image
+                    used.add(name)
+    return used
+
+
+def _is_kept(name: Reference, used: Iterable[Reference]) -> bool:
+    """A digest stays with a tag of its repository, because it says where the image is from."""
+    return any(name == other or (name.digest and name.repository == other.repository) for other in used)
 
 
 class Pruner:
@@ -61,7 +81,8 @@ class Pruner:
             references = index.references_of(image)
             if self._store.pins[image] or (not tagged and any(one.tag for one in references)):
                 continue  # a build stands on the image, or the image has a new tag
-            for text in [str(one) for one in references] or [image]:
+            used = find_used_names(index, self._store.named_by_containers()).intersection(references)
+            for text in [str(one) for one in references if not _is_kept(one, used)] if references else [image]:
                 try:
                     gone += await self._store.remove(text)
                 except (Conflict, NotFound):

@@ -79,6 +79,8 @@ class ImageStore:
         self.container_running: Callable[[str], bool] = container_running or (lambda _holder: True)
         self.needed_by_services: Callable[[], Awaitable[Collection[str]]] | None = None
         """Returns the images that a prune must keep, because services are pinned to them."""
+        self.named_by_containers: Callable[[], Collection[tuple[str, str]]] = tuple
+        """Returns the image of each container: as its user has named it, and its ID."""
         self.blobs = BlobStore(data_root / "blobs")
         self.layers = LayerStore(data_root / "layers")
         self.index = Index()
