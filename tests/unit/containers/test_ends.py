@@ -122,3 +122,47 @@ async def test_host_shutdown_stops_all_containers_and_boot_restarts_those_not_st
     await again.returned()
     assert [again.get(container_id).record.status for container_id in (back, paused)] == [Status.RUNNING] * 2
     assert again.get(deaf).record.status is Status.EXITED
+
+
+@pytest.mark.parametrize(
+    ("signal", "after_s", "code", "is_stopped"),
+    [
+        ("HUP", 3, 3, False),  # a reload, and then a crash
+        ("HUP", 3600, 0, False),
+        ("QUIT", 3600, 1, False),  # a dump of threads
+        ("HUP", 0, 129, True),
+        ("USR2", 3, 0, True),
+        ("INT", 3, 1, True),
+        ("TERM", 3600, 1, True),  # the stop signal, however long the program needs
+    ],
+)
+async def test_only_a_signal_that_ends_a_container_turns_its_restart_policy_off(
+    bench: Bench, signal: str, after_s: int, code: int, is_stopped: bool
+) -> None:
+    bench.runtime.obeys = set()
+    container = bench.containers.get(await bench.run(host=ALWAYS))
+    await bench.containers.kill(container.id, signal)
+    bench.clock.advance(after_s)
+    bench.runtime.processes[container.id].ends(code)
+    await container.run_ended.wait()
+    assert (container.record.status is Status.EXITED, container.record.manually_stopped) == (is_stopped, is_stopped)
+
+
+@pytest.mark.parametrize("is_orderly", [False, True])
+async def test_a_container_returns_after_a_reload_and_a_reboot(bench: Bench, is_orderly: bool) -> None:
+    container_id = await bench.run(host={"restart_policy": RestartPolicy(name="unless-stopped")})
+    await bench.containers.kill(container_id, "INT")
+    if is_orderly:
+        await bench.containers.end_all(10)
+    bench.runtime.processes.clear()
+    containers = await bench.again()
+    await containers.returned()
+    assert bench.runtime.started == [container_id] * 2
+
+
+async def test_a_reload_between_two_runs_cancels_no_restart(bench: Bench) -> None:
+    container = bench.containers.get(await bench.run(host=ALWAYS))
+    bench.runtime.processes[container.id].ends(1)
+    await container.run_ended.wait()
+    await bench.containers.kill(container.id, "HUP")
+    assert container.live

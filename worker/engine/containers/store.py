@@ -65,6 +65,9 @@ class Container:
         self.new_data: NewData | None = None
         """None if the run gets no early health checks. That includes an adopted run: the state of its volumes at the
         start is unknown, and a new daemon must not check all its tasks at once."""
+        self.signals: dict[int, float] = {}
+        """Those that clients have sent to this run and that may end it, each with the monotonic time until which an
+        end can be its effect."""
         self.going = False
         """The container is being removed by force: its removal follows the end of its run."""
         self.damaged = False
@@ -86,6 +89,7 @@ class Container:
     def begin_run(self) -> None:
         """A process is about to run, so clients can wait for its end."""
         self.run_ended = asyncio.Event()
+        self.signals.clear()
         self.next_exit()
 
     def next_exit(self) -> asyncio.Future[int]:

@@ -114,8 +114,8 @@ class Lifecycle:
     async def _end_with_host(self, container: Container, timeout_s: int) -> None:
         try:
             async with container.lock:
-                number = parse_signal(container.record.config.stop_signal or SIGTERM)
-                await self._signal_then_kill(container, number, _stop_timeout(container, timeout_s))
+                container.signals.clear()  # this end is not their effect
+                await self._signal_then_kill(container, _stop_signal(container), _stop_timeout(container, timeout_s))
         except ShoalError as error:
             log.error("container does not end with the host container=%s error=%s", container.id[:12], error.message)
 
@@ -138,7 +138,7 @@ class Lifecycle:
         except NotFound:
             return
         self._deps.events.publish("container", "kill", container.id, container.attributes(signal=str(number)))
-        if container.record.status is not Status.PAUSED or not _ends_with(container, number):
+        if container.record.status is not Status.PAUSED or not _may_end_with(container, number):
             return
         # Emitted before the process is resumed, so that its exit event comes later.
         if number != SIGKILL and await self._change_status_if(container, Status.PAUSED, Status.RUNNING):
@@ -186,13 +186,19 @@ class Lifecycle:
         except NotFound as error:
             raise _kill_error(ref, error) from None
         async with container.lock:
+            is_stop = number in (SIGKILL, _stop_signal(container))
             if container.record.status is Status.RESTARTING:
-                await self._runs.call_off(container)
+                if is_stop:  # another signal has no process to act on
+                    await self._runs.call_off(container)
                 return
             if not container.running:
                 raise _kill_error(ref, not_running_error(container.id))
-            if _ends_with(container, number):
+            if is_stop:
                 await self._mark_stopped(container)
+            elif _may_end_with(container, number):
+                # It may be a command, so only the end of the run can tell whether the user has stopped the container.
+                wait_s = max(_stop_timeout(container, STOP_TIMEOUT_S), STOP_TIMEOUT_S)
+                container.signals[number] = self._deps.clock.monotonic() + wait_s
             if number == SIGKILL:
                 await self._kill(container)
                 await self._runs.call_off(container)
@@ -295,9 +301,13 @@ async def _return_at_once(code: int) -> int:
     return code
 
 
-def _ends_with(container: Container, number: int) -> bool:
-    """Whether this signal is to end the container. A container with a stop signal of its own may take all others as
-    commands, and run on."""
+def _stop_signal(container: Container) -> int:
+    return parse_signal(container.record.config.stop_signal or SIGTERM)
+
+
+def _may_end_with(container: Container, number: int) -> bool:
+    """Whether this signal can be meant to end the container. For a container with a stop signal of its own, all others
+    are commands."""
     own = container.record.config.stop_signal
     return not own or number in (SIGKILL, parse_signal(own))
 

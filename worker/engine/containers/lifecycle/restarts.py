@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import signal
+from collections.abc import Iterable
+
 import msgspec
 
 from api.types.container import RestartPolicy
@@ -40,6 +43,16 @@ def decide_after_exit(
     steady = ran_ns >= STEADY_NS
     delay_s = FIRST_DELAY_S if steady else backoff_delay(failures + 1, FIRST_DELAY_S, DELAY_MAX_S)
     return RestartDecision(delay_s, 1 if steady and not limit else failures + 1)
+
+
+def is_ended_by(signals: Iterable[int], exit_code: int) -> bool:
+    """Whether an exit is the effect of one of the signals that a client has sent just before.
+
+    Programs take most signals for commands, such as SIGHUP for a reload, and a crash after a command is a crash. So
+    the process must have died of the signal, or have exited cleanly. SIGINT and SIGQUIT ask for an exit, and programs
+    respond to them with any status.
+    """
+    return any(number in (signal.SIGINT, signal.SIGQUIT) or exit_code in (0, 128 + number) for number in signals)
 
 
 def starts_with_daemon(

@@ -21,7 +21,7 @@ from base.clock import NS
 from base.supervise import OnFailure, cancel_and_wait
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
-from worker.engine.containers.lifecycle.restarts import RestartDecision, decide_after_exit
+from worker.engine.containers.lifecycle.restarts import RestartDecision, decide_after_exit, is_ended_by
 from worker.engine.containers.lifecycle.start import Starter
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.rootfs import Rootfs
@@ -99,12 +99,16 @@ class Supervisor:
         deps = self._deps
         again: RestartDecision | None = None
         oom_reported = container.record.oom_killed
+        signals = [number for number, until in container.signals.items() if deps.clock.monotonic() <= until]
 
         def exit_fields(record: ContainerRecord) -> dict[str, Any]:
             nonlocal again
+            if is_ended_by(signals, ended.code):
+                record = replace(record, manually_stopped=True)
             again = _decide_restart(record, ended.code, ended.at_ns - record.started_ns, record.failures)
             return {
                 "status": Status.RESTARTING if again else Status.EXITED,
+                "manually_stopped": record.manually_stopped,
                 "pid": 0,
                 "exit_code": ended.code,
                 "oom_killed": ended.oom,
