@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import signal
 import socket
 import time
 from typing import Any
@@ -19,6 +18,7 @@ from typing import Any
 from base import smallfiles
 from worker.engine.runtime import exitfile
 from worker.engine.runtime.monitor import DRAIN_SECONDS, runtime_error, spawn_scored
+from worker.engine.runtime.processtree import ROUND_S, ProcessTree, read_processes
 from worker.engine.runtime.reactor import IN, OUT, Reactor
 
 
@@ -49,21 +49,36 @@ class CheckRunner:
         self._processes = 0
         """Runtimes and checks that are not reaped yet."""
         self._starting = 0
+        self._ending: dict[_Check, ProcessTree] = {}
+        """The checks that have timed out, while they have processes."""
+        self._next_round_s = 0.0
         daemon.setblocking(False)
 
     def run(self) -> None:
         self._reactor.watch_children()
         self._reactor.add(self._daemon.fileno(), IN, self._daemon_ready)
-        while self._connected or self._processes:
+        while self._connected or self._processes or self._ending:
             deadlines = [check.deadline_s for check in self._open if check.deadline_s is not None]
+            if self._ending:
+                deadlines.append(self._next_round_s)
             self._reactor.turn(max(min(deadlines) - time.monotonic(), 0) if deadlines else -1)
             now_s = time.monotonic()
             for check in [check for check in self._open if check.deadline_s is not None and check.deadline_s <= now_s]:
                 if check.code is None:
-                    os.kill(check.pid, signal.SIGKILL)  # not reaped yet, so the pid is still its own
+                    self._ending[check] = ProcessTree(check.pid)
                 self._respond(check)
+            if self._ending and self._next_round_s <= now_s:
+                self._kill_next()
             if not self._starting:
                 self._reactor.forget_unclaimed()
+
+    def _kill_next(self) -> None:
+        processes = read_processes()
+        for check, tree in list(self._ending.items()):
+            if not tree.kill_next(processes):
+                del self._ending[check]
+                self._close_pipe(check)
+        self._next_round_s = time.monotonic() + ROUND_S
 
     def _daemon_ready(self, events: int) -> None:
         try:
@@ -122,6 +137,8 @@ class CheckRunner:
 
     def _on_ended(self, check: _Check, status: int) -> None:
         self._processes -= 1
+        if check in self._ending:
+            self._ending[check].root = None
         check.code, check.deadline_s = exitfile.exit_code(status), time.monotonic() + DRAIN_SECONDS
         if check.pipe < 0:
             self._respond(check)
@@ -146,7 +163,9 @@ class CheckRunner:
     def _respond(self, check: _Check, error: str = "") -> None:
         if check in self._open:
             self._open.remove(check)
-            self._close_pipe(check)
+            # A shell reports each killed child. SIGPIPE would end it before it has reaped the others.
+            if check not in self._ending:
+                self._close_pipe(check)
             self._send({"id": check.request["id"], "code": check.code, "output": check.output.hex(), "error": error})
 
     def _send(self, response: dict[str, Any]) -> None:
