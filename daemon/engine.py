@@ -135,6 +135,8 @@ class Engine:
         self.disk_pressure = DiskPressure(data, self.containers, self.store.disk, clock)
         # Images and containers know of each other: one direction is a call, the other this question.
         self.store.container_running = self._is_running
+        self.store.named_by_containers = self.containers.image_names
+        self.networks.reserve_addresses(self.containers.fixed_addresses)
         self._open = contextlib.AsyncExitStack()
 
     def _is_running(self, container_id: str) -> bool:

@@ -8,7 +8,7 @@ address is remembered.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 from itertools import accumulate
@@ -125,16 +125,21 @@ class Subnet(Generic[A]):
                 self._never.add(self.network.broadcast_address)
         self._from = int(self.range.network_address)
 
-    def allocate(self, wanted: A | None = None) -> A:
-        """The lowest free address, or `wanted`. Raises Conflict (in use), InvalidArgument (outside), Unavailable."""
+    def allocate(self, wanted: A | None = None, promised: Container[object] = ()) -> A:
+        """`wanted`, or else the lowest free address that is not `promised` to another user. Raises Conflict (in use),
+        InvalidArgument (outside), Unavailable."""
         if wanted is not None:
             return self._take_address(wanted)
         base = int(self.network.network_address)
         for number in range(self._from, int(self.range.broadcast_address) + 1):
             address = self.network[number - base]
-            if address not in self._never and address not in self.used:
-                self.used.add(address)
+            is_free = address not in self._never and address not in self.used
+            if is_free and address in promised:
+                continue  # `_from` stays below it, because the promise can end
+            if number == self._from:
                 self._from = number + 1
+            if is_free:
+                self.used.add(address)
                 return address
         raise Unavailable(f"no available IPv{self.gateway.version} addresses on this network's address pools")
 

@@ -359,8 +359,9 @@ class Networks(Protocol):
         """Another number after each change of the known networks: `stopped_endpoints` may answer something else."""
         ...
 
-    async def check(self, request: NetworkRequest) -> None:
-        """At create: raises NotFound for an unknown network, InvalidArgument for impossible settings."""
+    async def check(self, request: NetworkRequest) -> Sequence[str]:
+        """At create: returns warnings. Raises NotFound for an unknown network, InvalidArgument for impossible
+        settings."""
         ...
 
     def expect(self, request: NetworkRequest) -> None:

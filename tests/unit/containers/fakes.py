@@ -222,10 +222,11 @@ class FakeNetworks:
         self.joined: dict[str, EndpointSettings] = {}
         """On top of the bridge, for every sandbox."""
 
-    async def check(self, request: NetworkRequest) -> None:
+    async def check(self, request: NetworkRequest) -> list[str]:
         check_texts(request)
         if request.mode == "nosuch":
             raise NotFound("network nosuch not found")
+        return []
 
     def expect(self, request: NetworkRequest) -> None:
         return None

@@ -183,3 +183,41 @@ def test_a_container_whose_sysctls_switch_ipv6_off_gets_no_such_address() -> Non
 )
 def test_ipv6_is_off_where_the_loopback_has_none(link: str, value: str, off: bool) -> None:
     assert without_ipv6({f"net.ipv6.conf.{link}.disable_ipv6": value}) is off
+
+
+def test_the_next_owner_of_an_address_does_not_get_a_copied_mac_address(catalog: NetworkStore) -> None:
+    (old,) = start(catalog, "one").endpoints
+    addresses.release([old], catalog)
+    (neighbor,) = start(catalog, "one").endpoints
+    (recreated,) = start(catalog, "one", one=EndpointSettings(mac_address=old.mac)).endpoints
+    assert neighbor.address == old.address
+    assert neighbor.mac != recreated.mac == old.mac
+
+
+def test_no_two_endpoints_of_a_network_have_one_mac_address(catalog: NetworkStore) -> None:
+    wish = EndpointSettings(mac_address="02:42:0a:01:00:09")
+    first = start(catalog, "one", one=wish)
+    before = used(catalog)
+    with pytest.raises(Conflict, match="MAC address 02:42:0a:01:00:09 is already in use on network one"):
+        start(catalog, "one", one=wish)
+    assert used(catalog) == before
+    assert start(catalog, "two", two=wish).endpoints[0].mac == wish.mac_address
+    fixed = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.1.0.9"))
+    second = start(catalog, "one", one=fixed)
+    assert second.endpoints[0].mac != wish.mac_address
+    addresses.release([*first.endpoints, *second.endpoints], catalog)
+    assert start(catalog, "one", one=fixed).endpoints[0].mac == wish.mac_address, "it follows from a fixed address"
+
+
+def test_a_fixed_address_waits_for_its_container(catalog: NetworkStore) -> None:
+    ipam = EndpointIPAMConfig(ipv4_address="10.1.0.3")
+    fixed = [("one", ipam), ("gone", EndpointIPAMConfig(ipv4_address="10.1.0.4"))]
+    catalog.fixed_addresses = lambda: fixed
+    assert [start(catalog, "one").endpoints[0].address for _ in range(3)] == ["10.1.0.2", "10.1.0.4", "10.1.0.5"]
+    owner = start(catalog, "one", one=EndpointSettings(ipam_config=ipam))
+    assert owner.endpoints[0].address == "10.1.0.3"
+    addresses.release(owner.endpoints, catalog)
+    joined = sandbox_plan.with_network(start(catalog, "two"), catalog.resolve("one"), EndpointSettings(), catalog)
+    assert joined.endpoints[1].address == "10.1.0.6"
+    fixed.clear()  # the container was removed
+    assert start(catalog, "one").endpoints[0].address == "10.1.0.3"

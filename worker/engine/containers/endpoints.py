@@ -22,7 +22,13 @@ def seen_networks(record: ContainerRecord, sandbox: Sandbox | None, networks: Ne
         return endpoints
     names = [record.name, short_id(record.id), record.config.hostname]
     stopped = networks.stopped_endpoints(endpoints, names, ran=record.started_ns > 0)
-    return {record.network_names.get(name, name): endpoint for name, endpoint in stopped.items()}
+    # A network that this host has forgotten is still under its reference, and has no ID.
+    return {
+        record.network_names.get(ref, ref): replace(
+            endpoint, network_id=endpoint.network_id or record.network_ids.get(ref, "")
+        )
+        for ref, endpoint in stopped.items()
+    }
 
 
 def references_to(network: NetworkIdentity, record: ContainerRecord, networks: Networks) -> list[str]:
@@ -47,6 +53,12 @@ def network_names_of(record: ContainerRecord, networks: Networks) -> dict[str, s
         known = networks.identify(ref)
         names[ref] = known.name if known is not None else record.network_names.get(ref, ref)
     return {ref: name for ref, name in names.items() if name != ref}
+
+
+def network_ids_of(record: ContainerRecord, networks: Networks) -> dict[str, str]:
+    """`record.network_ids` for a container that runs."""
+    identities = {ref: networks.identify(ref) for ref in networks_of(record, None)}
+    return {ref: known.id for ref, known in identities.items() if known is not None}
 
 
 def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, EndpointSettings]:

@@ -11,6 +11,7 @@ from collections import Counter
 from pathlib import Path
 
 from api.errors import Internal
+from api.types.endpoint import EndpointIPAMConfig
 from worker.engine.containers.assets.staticfiles import StaticFiles
 from worker.engine.containers.config.hostconfig import check_cgroup_parent
 from worker.engine.containers.config.signals import parse_signal
@@ -162,6 +163,19 @@ class Containers:
 
     def records(self) -> list[ContainerRecord]:
         return [container.record for container in self._deps.store.all()]
+
+    def image_names(self) -> list[tuple[str, str]]:
+        """See `ImageStore.named_by_containers`."""
+        return [(record.config.image, record.image_id) for record in self.records()]
+
+    def fixed_addresses(self) -> list[tuple[str, EndpointIPAMConfig]]:
+        """See `NetworkStore.fixed_addresses`."""
+        return [
+            (network, settings.ipam_config)
+            for record in self.records()
+            for network, settings in record.endpoints.items()
+            if settings.ipam_config is not None
+        ]
 
     def running_records(self) -> list[ContainerRecord]:
         return [container.record for container in self._deps.store.all() if container.running]

@@ -83,6 +83,8 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
     name. An ID or its prefix stands for one network, as several can have the same name."""
     network_names: dict[str, str] = {}
     """The names behind the references that are none. A host forgets an overlay when its last container stops."""
+    network_ids: dict[str, str] = {}
+    """By reference, the networks of the last run, for the same reason."""
     left_mode: bool = msgspec.field(default=False, name="on_no_network")
     """The container has left the network of its mode: `endpoints` names all networks that are left."""
     path: str

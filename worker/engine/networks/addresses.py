@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
+import secrets
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import NamedTuple
 
 import msgspec
 
-from api.errors import InvalidArgument, Unavailable
-from api.rules.ipam import parse_address, parse_address6
+from api.errors import Conflict, InvalidArgument, Unavailable
+from api.rules.ipam import mac_of, parse_address, parse_address6
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
-from worker.engine.networks.model import EndpointRecord, NetworkRecord
+from worker.engine.networks.model import GATEWAY_NETWORK, EndpointRecord, NetworkRecord
 from worker.engine.networks.store import NetworkStore
 
 _MAC = re.compile("[0-9A-Fa-f]{2}([:-][0-9A-Fa-f]{2}){5}")
@@ -148,10 +150,10 @@ def allocate(
     """All or none. Raises Conflict (in use), InvalidArgument, Unavailable."""
     subnet = catalog.subnets.get(record.id)
     subnet6 = None if without_ipv6 else catalog.subnets6.get(record.id)
-    address = None
+    address, fixed = None, _find_fixed_addresses(record, catalog)
     try:
-        address = subnet.allocate(requested.address) if subnet is not None else None
-        return address, subnet6.allocate(requested.address6) if subnet6 is not None else None
+        address = subnet.allocate(requested.address, fixed) if subnet is not None else None
+        return address, subnet6.allocate(requested.address6, fixed) if subnet6 is not None else None
     except BaseException as error:
         if subnet is not None and address is not None:
             subnet.release(address)
@@ -160,9 +162,41 @@ def allocate(
         raise
 
 
+def _find_fixed_addresses(record: NetworkRecord, catalog: NetworkStore) -> set[IPv4Address | IPv6Address]:
+    """A stopped container needs its address again, and after a reboot the containers start in any order."""
+    fixed: set[IPv4Address | IPv6Address] = set()
+    for ref, ipam in catalog.fixed_addresses():
+        texts = [text for text in (ipam.ipv4_address, ipam.ipv6_address) if text]
+        if texts and (network := catalog.find(ref)) is not None and network.id == record.id:
+            for text in texts:
+                with contextlib.suppress(ValueError):  # the container's start reports it
+                    fixed.add(ip_address(text.partition("/")[0]))
+    return fixed
+
+
+def check_mac_is_free(record: NetworkRecord, mac: str, catalog: NetworkStore) -> None:
+    """Two endpoints with one MAC address cannot reach each other, and take each other's traffic. Raises Conflict."""
+    if (record.id, mac) in catalog.macs:
+        raise Conflict(f"MAC address {mac} is already in use on network {record.name}")
+
+
+def choose_mac(record: NetworkRecord, address: IPv4Address | None, catalog: NetworkStore, *, is_fixed: bool) -> str:
+    """A free MAC address for an endpoint with this IP address.
+
+    Tools recreate a container with the MAC address that `inspect` shows. So it is random: one that follows from the IP
+    address would return with that address's next owner. A fixed IP address has no next owner, and `inspect` does not
+    show the gateway network. There the MAC address follows from the IP address, and stays the same at each start.
+    """
+    mac = mac_of(address) if address is not None and (is_fixed or record.name == GATEWAY_NETWORK) else ""
+    while not mac or (record.id, mac) in catalog.macs:
+        mac = mac_of(IPv4Address(secrets.randbits(32)))
+    return mac
+
+
 def release(endpoints: Iterable[EndpointRecord], catalog: NetworkStore) -> None:
     """Give the addresses back; idempotent."""
     for endpoint in endpoints:
+        catalog.macs.discard((endpoint.network_id, endpoint.mac))
         if endpoint.address and endpoint.network_id in catalog.subnets:
             catalog.subnets[endpoint.network_id].release(IPv4Address(endpoint.address))
         if endpoint.address6 and endpoint.network_id in catalog.subnets6:

@@ -6,14 +6,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from pathlib import Path
 
 from api.errors import Conflict, Forbidden, NotFound, Unavailable
 from api.rules import nodenetworks
 from api.types.dataplane import OverlayChange
-from api.types.endpoint import EndpointSettings
+from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.readiness import ClosedPort, Listener, PageRequest
 from api.types.swarm import NetworkSpec
 from api.types.usage import NetworkUsage
@@ -285,10 +285,11 @@ class NetworkController:
 
     # --- parts.Networks ---------------------------------------------------------------------------------------
 
-    async def check(self, request: NetworkRequest) -> None:
+    async def check(self, request: NetworkRequest) -> Sequence[str]:
         """See `interfaces.Networks.check`."""
         validate.check_texts(request)
         validate.check(self._attachments.without_unknown_networks(request), self._catalog, self._config)
+        return validate.warn_of_discarded_macs(request, self._catalog) if self.in_swarm else []
 
     def expect(self, request: NetworkRequest) -> None:
         """See `interfaces.Networks.expect`."""
@@ -326,6 +327,10 @@ class NetworkController:
     def pending_settings(self) -> list[str]:
         """The settings of the default bridge that cannot change while containers use it."""
         return self._predefined.pending
+
+    def reserve_addresses(self, fixed: Callable[[], Iterable[tuple[str, EndpointIPAMConfig]]]) -> None:
+        """See `NetworkStore.fixed_addresses`. No other container gets one of them by chance."""
+        self._catalog.fixed_addresses = fixed
 
     def share_ports(self, release: Callable[[int], None]) -> None:
         """`release` is called before a TCP port is published, so that the daemon's own listener can give way."""

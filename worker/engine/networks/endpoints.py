@@ -40,7 +40,10 @@ def make_endpoint(
     interface = _choose_interface(network, settings, sandbox.endpoints)
     # Earlier releases took aliases on the default bridge, and containers that have these must start.
     requested = addresses.parse_request(network, replace(settings, aliases=None), catalog)
+    addresses.check_mac_is_free(network, mac, catalog)
     address, address6 = addresses.allocate(network, requested, catalog, without_ipv6=sandbox.without_ipv6)
+    mac = mac or addresses.choose_mac(network, address, catalog, is_fixed=requested.address is not None)
+    catalog.macs.add((network.id, mac))
     subnet = catalog.subnets.get(network.id)
     subnet6 = None if sandbox.without_ipv6 else catalog.subnets6.get(network.id)
     outward = not network.internal and network.parent != macvlan.dummy_link_name(network.id)
@@ -59,7 +62,7 @@ def make_endpoint(
         prefix_len=subnet.network.prefixlen if subnet is not None else 0,
         gateway=(other or str(subnet.gateway)) if subnet is not None and outward else "",
         host=str(subnet.gateway) if subnet is not None and other else "",
-        mac=mac or (mac_of(address) if address is not None else _mac_by(identity)),
+        mac=mac,
         interface=interface,
         link="" if network.parent else _link_name(sandbox, identity),
         parent=network.parent,
@@ -117,11 +120,6 @@ def overlay_endpoint(network: NetworkRecord, settings: EndpointSettings, sandbox
         ingress=network.ingress,
         routes=tuple((subnet, own[1]) for subnet, _ in network.pools if subnet != own[0]),
     )
-
-
-def _mac_by(identity: str) -> str:
-    """A local MAC address out of an id in hexadecimal."""
-    return ":".join(("02", *(identity[at : at + 2] for at in range(0, 10, 2))))
 
 
 def not_attachable_error(network: NetworkRecord) -> Forbidden:

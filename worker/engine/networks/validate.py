@@ -92,6 +92,25 @@ def check(
     return networks
 
 
+def warn_of_discarded_macs(request: NetworkRequest, catalog: NetworkStore) -> list[str]:
+    """For a node of a swarm, where an unknown network may be an overlay that only the managers know.
+
+    An overlay's tables derive each MAC address from an IP address. A refusal would break the tools that recreate a
+    container with the settings that `inspect` shows.
+    """
+    requested = {ref: settings.mac_address for ref, settings in request.endpoints.items() if settings.mac_address}
+    if request.mac_address:
+        requested.setdefault(request.mode, request.mac_address)
+    warnings = []
+    for ref, mac in requested.items():
+        network, discarded = catalog.find(ref), f"MAC address {mac} is discarded"
+        if network is None:
+            warnings.append(f"{discarded} if {ref} is an overlay network: there it follows from the IP address")
+        elif network.is_overlay:
+            warnings.append(f"{discarded}: on the overlay network {network.name}, it follows from the IP address")
+    return warnings
+
+
 def _check_without_networks(request: NetworkRequest, config: NetworkConfig) -> None:
     """A container may be made before its network. Refuse the settings that no network could make right."""
     for name, settings in request.endpoints.items():

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.errors import Forbidden, InvalidArgument, NotFound
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from worker.engine.containers.deps import Deps
-from worker.engine.containers.endpoints import network_names_of, networks_of, references_to
+from worker.engine.containers.endpoints import network_ids_of, network_names_of, networks_of, references_to
 from worker.engine.containers.lifecycle.namespaces import network_request
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.store import Container
@@ -60,9 +60,11 @@ class Attachments:
                 raise Forbidden(f"container {record.name} is already attached to network {identity.name}: {exists}")
             names = network_names_of(record, self._deps.networks)
             _check_kinds(identity.name, [names.get(key, key) for key in networks_of(record, None)], mode)
+            ids = record.network_ids
             if container.running:
                 await self._deps.networks.connect(record.id, network, endpoint_settings)
-            await self._deps.store.save(container, endpoints=endpoints)
+                ids = network_ids_of(replace(record, endpoints=endpoints), self._deps.networks)
+            await self._deps.store.save(container, endpoints=endpoints, network_ids=ids)
 
     def _resolve(self, network: str, network_id: str) -> tuple[str, NetworkIdentity]:
         """The reference to store and to act on, and the network behind it. A name is preferred, so that the container

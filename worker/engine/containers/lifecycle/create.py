@@ -90,7 +90,7 @@ class Creator:
             secret_paths=[check_destination(path) for path in options.secret_paths],
             secret_env=options.secret_env,
         )
-        await self._check_networks(record)
+        warnings += await self._check_networks(record)
         record = msgspec.structs.replace(record, network_names=network_names_of(record, self._deps.networks))
         check_command(config)
         host = self._resolve_container_modes(host, "ipc_mode", "pid_mode")
@@ -138,12 +138,14 @@ class Creator:
         _check_platform(name, image, platform, warnings)
         return image
 
-    async def _check_networks(self, record: ContainerRecord) -> None:
+    async def _check_networks(self, record: ContainerRecord) -> list[str]:
+        """Returns warnings."""
         try:
-            await self._deps.networks.check(network_request(self._deps, record, checking=True))
+            return list(await self._deps.networks.check(network_request(self._deps, record, checking=True)))
         except NotFound:
             # The start reports the missing network. On a 404 here, clients would pull the image.
             log.info("container made for a network that is not there yet container=%s", record.id)
+            return []
 
     async def _create(
         self, record: ContainerRecord, image: ImageView, options: CreateOptions, warnings: list[str]

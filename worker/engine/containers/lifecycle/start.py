@@ -26,7 +26,7 @@ from worker.engine.containers.config.binds import check_over_proc
 from worker.engine.containers.config.hostconfig import parse_device_limits
 from worker.engine.containers.config.security import apparmor_profile
 from worker.engine.containers.deps import Deps, Layout
-from worker.engine.containers.endpoints import network_names_of
+from worker.engine.containers.endpoints import network_ids_of, network_names_of
 from worker.engine.containers.lifecycle import earlychecks, namespaces
 from worker.engine.containers.lifecycle.logshipper import LogShipper
 from worker.engine.containers.lifecycle.oci import StartInputs, build_settings, host_programs, process_io
@@ -103,6 +103,7 @@ class Starter:
                     manually_stopped=False,
                     mounts=[mount.as_filled() for mount in container.record.mounts],
                     network_names=network_names_of(container.record, deps.networks),
+                    network_ids=network_ids_of(container.record, deps.networks),
                 )
                 undo.pop_all()
         except ShoalError as error:

@@ -125,6 +125,7 @@ class Links:
             self._route.enable_hairpin(_existing_index(plan.link))
             netns.call(namespace, lambda: _configure_interface(plan))
             _wait_until_forwarding(self._route, plan)
+            netns.call(namespace, lambda: _announce(plan))
         except BaseException:
             self.remove(plan.link)
             raise
@@ -141,6 +142,7 @@ class Links:
             )
         try:
             netns.call(namespace, lambda: _configure_interface(plan))
+            netns.call(namespace, lambda: _announce(plan))
         except BaseException:
             remove_inside(namespace, plan.interface)
             raise
@@ -243,6 +245,23 @@ def _configure_interface(plan: EndpointPlan) -> None:
                 route.add_address6(index, address, LINK_LOCAL_PREFIX6)
             else:
                 route.add_address(index, address, LINK_LOCAL_PREFIX)
+
+
+def _announce(plan: EndpointPlan) -> None:
+    """Inside the namespace: tell the neighbours the link's MAC address. They may still have that of the IP address's
+    last owner, and would send to it for up to a minute.
+
+    With these settings, the kernel sends a gratuitous ARP request and a neighbour advertisement whenever the MAC
+    address is set, also to the same value. A packet socket would do too, but closing one takes milliseconds.
+    """
+    settings = [f"ipv4/conf/{plan.interface}/arp_notify"]
+    if plan.address6:
+        settings.append(f"ipv6/conf/{plan.interface}/ndisc_notify")
+    for path in settings:
+        if path not in dict(plan.sysctls):  # the user's own setting counts
+            write_sysctl(path, "1")
+    with RouteSocket() as route:
+        route.keep_hardware_address(socket.if_nametoindex(plan.interface))
 
 
 _IPV6 = Path("/proc/sys/net/ipv6/conf")

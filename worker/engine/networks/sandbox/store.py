@@ -85,6 +85,8 @@ class SandboxStore:
         """Add a sandbox of the daemon's last run, and allocate its addresses."""
         self.remember(sandbox)
         for endpoint in sandbox.endpoints:
+            if endpoint.mac and not endpoint.overlay:
+                self._catalog.macs.add((endpoint.network_id, endpoint.mac))
             if endpoint.address and endpoint.network_id in self._catalog.subnets:
                 self._catalog.subnets[endpoint.network_id].used.add(IPv4Address(endpoint.address))
             if endpoint.address6 and endpoint.network_id in self._catalog.subnets6:
