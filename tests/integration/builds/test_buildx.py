@@ -63,6 +63,35 @@ def test_a_first_build_and_a_rebuild(images: Api, docker: Cli, home: Path) -> No
     assert "a=b" in docker.run_with_stderr("build", "--no-cache", *options)[1]
 
 
+def test_the_history_shows_instructions_and_cached_files_are_still_compared(
+    images: Api, docker: Cli, home: Path
+) -> None:
+    context = home / "c"
+    steps = "ARG A\nENV NAME=file\nWORKDIR /w\nCOPY --chown=1:1 $NAME /g\nRUN --network=none cat /g\nUSER 5\n"
+    (context / "Dockerfile").write_text(f"FROM busybox\n{steps}")
+    classic = files({name: (context / name).read_bytes() for name in ("Dockerfile", "file")})
+    assert b"Successfully built" in images("POST", "/build", classic, buildargs='{"A": "b"}').body
+
+    def build(*options: str) -> None:
+        code, said = docker.run_with_stderr("build", "--build-arg=A=b", *options, str(context))
+        assert code == 0, said
+
+    build("-t", "first")
+    history = images.ok("GET", "/images/first/history")[5::-1]
+    assert [entry["CreatedBy"] for entry in history] == [
+        "ARG A",
+        "ENV NAME=file",
+        "WORKDIR /w",
+        "COPY --chown=1:1 file /g # buildkit",
+        "RUN |1 A=b /bin/sh -c cat /g # buildkit",
+        "USER 5",
+    ]
+    assert {entry["Comment"] for entry in history} == {"buildkit.dockerfile.v0"}
+    (context / "file").write_text("changed\n")
+    build("--cache-from=first", "-t", "second")
+    assert images.output("cat", "/g", Image="second") == "changed\n"
+
+
 def test_a_build_is_reproducible(images: Api, docker: Cli, home: Path) -> None:
     """The base's history keeps its dates, as with dockerd."""
     build = ("build", "-q", "--build-arg=SOURCE_DATE_EPOCH=1000000", str(home / "c"))

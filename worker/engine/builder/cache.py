@@ -32,14 +32,17 @@ def find_cached(
     platform: Platform = HOST,
     *,
     relabelled: bool = False,
+    classic: bool = False,
 ) -> str | None:
     """The newest image of this step that was built here on `parent`. Without a parent (""), or on a parent for another
-    platform (`relabelled`), the platform must match too."""
+    platform (`relabelled`), the platform must match too. The two builders write different histories, so each finds
+    only its own steps."""
     wanted = key_of(container_config)
     best, best_time = None, ""
     for image in index.children_of(parent):
         config = index.configs[image]
-        if not index.images[image].built or config.container_config is None:
+        record = index.images[image]
+        if not record.built or record.classic != classic or config.container_config is None:
             continue
         if (relabelled or not parent) and (config.architecture, config.variant) != platform.machine:
             continue
@@ -134,7 +137,7 @@ def is_below(index: Index, image: str, sources: Collection[str]) -> bool:
 
 
 def find_named(
-    index: Index, parent: str, created_by: str, sources: Sequence[str], platform: Platform | None = None
+    index: Index, parent: str, step_key: str, sources: Sequence[str], platform: Platform | None = None
 ) -> str | None:
     """The first of the user's images whose history continues the parent's with this step. `platform`: the image's."""
     below = index.configs[parent] if parent else ImageConfig()
@@ -145,8 +148,10 @@ def find_named(
             continue
         history = config.history or []
         same = history[: len(done)] == done and config.rootfs.diff_ids[: len(layers)] == layers
-        if same and len(history) > len(done) and history[len(done)].created_by == created_by:
-            return source
+        if same and len(history) > len(done):
+            entry = history[len(done)]
+            if (entry.step_key or entry.created_by) == step_key:
+                return source
     return None
 
 

@@ -99,7 +99,9 @@ class StageBuild:
         if self._cache_probe is None or self._layers.made or instruction.name != "COPY":
             return False
         files = await self._cache_probe.keys_after_copy(self._layers, instruction, self._stage.index)
-        image = await self._layers.find_cached_image(files) if files.known else None
+        if not files.known:
+            return False
+        image = await self._layers.find_cached_image(files, await copystep.describe(self._layers, instruction))
         if image is None:
             return False
         self._reporter.begin(instruction)
@@ -239,7 +241,7 @@ class StageBuild:
                 sources.find_sources, open_on_stack(stack, files), ".", what="FROM", unpack=False, from_context=True
             )
             command = layers.nop_command(f"{NOP}FROM {sources.combined_digest(matches)}")
-            async with layers.lock_step(command) as done:
+            async with layers.lock_step(command, shown=f"FROM {name}") as done:
                 if not done:
                     async with layers.root() as root:
                         await disk.run(copystep.copy_all, root, matches, "/", FileAttrs())
@@ -297,7 +299,7 @@ class StageBuild:
             command[-1] += f" --chown={user}"
         path = join("/", config["WorkingDir"]) if instruction.name == "WORKDIR" else ""
         files = cachekey.keys_after_workdir(layers.files, path, user) if path else None
-        async with layers.lock_step(command, files=files) as done:
+        async with layers.lock_step(command, files=files, shown="".join(comment).removeprefix(NOP)) as done:
             if done:
                 return
             if not path:

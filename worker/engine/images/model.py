@@ -136,6 +136,8 @@ class HistoryEntry(msgspec.Struct, kw_only=True):
     author: str = ""
     comment: str = ""
     empty_layer: bool = False
+    step_key: str = msgspec.field(default="", name="shoal.step")
+    """What `--cache-from` compares, if that is not `created_by`. An instruction does not say what its files contain."""
 
 
 class ImageConfig(msgspec.Struct, kw_only=True):

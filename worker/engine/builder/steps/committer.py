@@ -52,6 +52,8 @@ class NewImage(msgspec.Struct, frozen=True):
     built: bool = False
     """A step of a build: see `ImageRecord`."""
     classic: bool = False
+    step_key: str = ""
+    """See `HistoryEntry`."""
 
 
 class Committer:
@@ -76,6 +78,7 @@ class Committer:
                 author=new_image.author,
                 comment=new_image.comment,
                 empty_layer=not added,
+                step_key=new_image.step_key,
             )
             raw = self._encode_config(new_image, parent, [layer.diff_id for layer in ingestion.layers], entry)
             return await ingestion.register(
@@ -119,6 +122,7 @@ class Committer:
                 author=new_image.author,
                 comment=new_image.comment,
                 empty_layer=diff_ids == before,
+                step_key=new_image.step_key,
             )
             raw = self._encode_config(new_image, parent, diff_ids, entry)
             return await ingestion.register(raw, parent=new_image.parent, later=True)

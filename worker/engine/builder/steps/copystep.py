@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError
-from worker.engine.builder import cachekey, git
+from worker.engine.builder import cachekey, git, history
 from worker.engine.builder.cachekey import UNKNOWN, Copied, Files
 from worker.engine.builder.dockerfile.evaluate import NOP, join
 from worker.engine.builder.dockerfile.globs import may_match_nothing
@@ -47,6 +47,11 @@ async def predict_keys(layers: LayerBuilder, instruction: Instruction, origin: F
     `--from`; None without one. Raises the errors of `copy`."""
     step = await layers.job.tools.disk.run(_Copy, layers, instruction)
     return await step.predict_keys(origin)
+
+
+async def describe(layers: LayerBuilder, instruction: Instruction) -> str:
+    """A COPY or ADD in the history of a BuildKit build."""
+    return (await layers.job.tools.disk.run(_Copy, layers, instruction)).describe()
 
 
 class _Taken(msgspec.Struct):
@@ -100,7 +105,7 @@ class _Copy:
                 f"{NOP}{name} {self._cache_key_flags()}{sources.combined_digest(opened)} in {target} "
             )
             after = await self._keys_after(target, destination) if layers.files.known else UNKNOWN
-            async with layers.lock_step(command, files=after) as done:
+            async with layers.lock_step(command, files=after, shown=self.describe()) as done:
                 if done:
                     return
                 if not self._from and layers.may_lend():
@@ -133,6 +138,10 @@ class _Copy:
                         )
                     await disk.run(copy_all, root, opened, destination or "/", look)
                     await layers.commit_root(command, root)
+
+    def describe(self) -> str:
+        flags = {"chown": self._chown, "chmod": self._chmod}
+        return history.describe_copy(self._name, flags, self._arguments, parents=self._parents)
 
     def _resolve_destination(self, target: str) -> tuple[str, str]:
         """A slash if it must be a directory, and its path."""

@@ -14,6 +14,7 @@ from api.errors import InvalidArgument, NotFound, ShoalError, Upstream
 from api.types.build import LAYOUT
 from base.clock import ZERO_TIME
 from base.ids import short_id
+from worker.engine.builder import history
 from worker.engine.builder.cache import find_cached, find_named, is_below, key_of
 from worker.engine.builder.cachekey import UNKNOWN, Files, base_image
 from worker.engine.builder.dockerfile.evaluate import NOP, Config, State, shell_of
@@ -74,6 +75,8 @@ class LayerBuilder:
         self._stage_image = stage_image
         self._cached = cached
         self._sources = job.sources
+        self._shown = ""
+        """The present step in the history of a BuildKit build."""
 
     def set_base_image(self, image: str) -> None:
         self.state.image = image
@@ -81,17 +84,20 @@ class LayerBuilder:
 
     @contextlib.asynccontextmanager
     async def lock_step(
-        self, command: list[str], container_config: Config | None = None, files: Files | None = None
+        self, command: list[str], container_config: Config | None = None, files: Files | None = None, *, shown: str
     ) -> AsyncIterator[bool]:
         """Keep other builds from making the same step for the time of a `with` block. Yields True if the step was found
-        in the cache and is done. `files`: the keys of what the step makes; None for a step that changes no files."""
+        in the cache and is done. `files`: the keys of what the step makes; None for a step that changes no files.
+        `shown`: the step in the history of a BuildKit build."""
+        self._shown = shown
         async with self._lock_step(command, self._step_config(command, container_config), files) as done:
             yield done
         if files is not None and files is not self.files:
             self._record_image_files(files)
 
-    async def find_cached_image(self, files: Files) -> str | None:
-        """The image of a step whose sources are not here; None if no cache has it."""
+    async def find_cached_image(self, files: Files, shown: str) -> str | None:
+        """The image of a step whose sources are not here; None if no cache has it. `shown`: as for `lock_step`."""
+        self._shown = shown
         command = self.nop_command(f"{NOP}COPY {files.keys[0].id}")
         return await self._import_from_cache(files, command, self._step_config(command))
 
@@ -142,7 +148,12 @@ class LayerBuilder:
         job = self.job
         index = job.tools.store.index
         cached_image = find_cached(
-            index, self.state.image, container_config, self.platform or HOST, relabelled=self.relabelled
+            index,
+            self.state.image,
+            container_config,
+            self.platform or HOST,
+            relabelled=self.relabelled,
+            classic=job.classic,
         )
         named_only = job.classic and bool(job.request.cache_from)
         if cached_image is None or (named_only and not is_below(index, cached_image, self._sources)):
@@ -163,8 +174,7 @@ class LayerBuilder:
     async def _find_in_cache_images(self, command: list[str], container_config: Config) -> str | None:
         """The image of this step, made from one of the user's cache images; None if none of them contains the step."""
         tools = self.job.tools
-        created_by = " ".join(command)
-        source = find_named(tools.store.index, self.state.image, created_by, self._sources, self.platform)
+        source = find_named(tools.store.index, self.state.image, " ".join(command), self._sources, self.platform)
         if source is None:
             return None
         self._sources = [source]  # later steps may only continue the same history
@@ -187,7 +197,7 @@ class LayerBuilder:
 
     def _new_image(self, command: list[str], container_config: Config) -> NewImage:
         """An image for the step, without its layer."""
-        return NewImage(
+        image = NewImage(
             self.state.image,
             self.state.config,
             container_config,
@@ -196,13 +206,18 @@ class LayerBuilder:
             platform=self.platform or HOST,
             relabelled=self.relabelled,
         )
+        if self.job.classic:
+            return image
+        return msgspec.structs.replace(
+            image, created_by=self._shown, comment=history.COMMENT, step_key=image.created_by
+        )
 
     async def make_empty_image(self) -> None:
         """Give a stage from scratch an image, unless a step has made one."""
         if self.state.image:
             return
         command = self.nop_command(f"{NOP}FROM scratch")
-        async with self.lock_step(command) as done:
+        async with self.lock_step(command, shown="FROM scratch") as done:
             if not done:
                 await self.commit(command)
 

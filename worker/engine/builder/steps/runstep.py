@@ -8,7 +8,7 @@ import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from api.errors import InvalidArgument, NotSupported
-from worker.engine.builder import cachekey
+from worker.engine.builder import cachekey, history
 from worker.engine.builder.cachekey import UNKNOWN, Copied, Files
 from worker.engine.builder.dockerfile.evaluate import Config, Script, State, script_of
 from worker.engine.builder.dockerfile.mountflags import MountRequest, parse_mounts
@@ -67,14 +67,16 @@ async def _run_instruction(layers: LayerBuilder, instruction: Instruction) -> No
         if script.file:
             flags.append(f"--script={hashlib.sha256(script.file.encode('utf-8', 'surrogateescape')).hexdigest()}")
         shown = sorted(f"{name}={value}" for name, value in env.items() if state.args.is_in_history(name))
-        words = [*flags, *([f"|{len(shown)}", *shown] if env else []), *script.command]
+        arguments = [f"|{len(shown)}", *shown]
+        words = [*flags, *(arguments if env else []), *script.command]
+        description = history.describe_run([*(arguments if shown else []), *script.command])
         container_config: Config = {**state.config, "Cmd": words, "Entrypoint": None}
         if not job.classic:
             container_config["Volumes"] = None  # the command runs without volumes
         files = UNKNOWN
         if layers.files.known and not script.file:
             files = _keys_after_run(layers, script.command, network, mounts, await mounting.sources_by_origin())
-        async with layers.lock_step(words, container_config, files) as done:
+        async with layers.lock_step(words, container_config, files, shown=description) as done:
             if done:
                 return
             prepared = await mounting.prepare(script.file, " ".join(script.command))
