@@ -61,7 +61,7 @@ class _RawProtocol(asyncio.Protocol):
 class RawStream:
     """The connection after the switch."""
 
-    def __init__(self, transport: asyncio.Transport, connection: Connection) -> None:
+    def __init__(self, transport: asyncio.Transport, connection: Connection, early_input: bytes = b"") -> None:
         self._transport = transport
         self._held: list[bytes] = []
         self._held_bytes = 0
@@ -75,7 +75,7 @@ class RawStream:
         """How long `close` waits for the client to close first. A client that still sends gets an error from a closed
         connection, and many then drop the output that they have not read yet."""
         self.response: web.StreamResponse = Hijacked()
-        if first := connection.take_over():
+        if first := early_input + connection.take_over():
             self.feed(first)
         if connection.has_eof:
             self.feed_eof()

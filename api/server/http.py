@@ -246,16 +246,24 @@ def stream_type(request: web.Request, *, framed: bool) -> str:
     return MULTIPLEXED if framed and version_of(request) >= (1, 42) else RAW_STREAM
 
 
+async def _read_unfinished_body(request: web.Request) -> bytes:
+    """Reads the rest of the body, which is no input of a stream. But a client that never ends its body sends its input
+    in its place, so those bytes are returned."""
+    data = bytearray()
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(BODY_END_S):
+            while len(data) <= JSON_BODY_BYTES_MAX and (piece := await request.content.readany()):
+                data += piece
+    return b"" if request.content.is_eof() else bytes(data) + request.content.read_nowait()
+
+
 async def hijack(request: web.Request, *, framed: bool = False) -> RawStream:
     """Take the connection over: 101 when the client asked for an upgrade, else a plain 200 (notes C03 and C05 in
     tests/conformance/conformance.yaml).
 
     `framed`: output will come in frames.
     """
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(BODY_END_S):
-            while await request.content.readany():
-                pass  # the rest of the body is no input of the stream
+    early_input = await _read_unfinished_body(request)
     connection, transport = cast(Connection, request.protocol), request.transport
     if transport is None:
         raise ConnectionResetError("the client is gone")
@@ -268,7 +276,7 @@ async def hijack(request: web.Request, *, framed: bool = False) -> RawStream:
     common = "".join(f"{name}: {value}\r\n" for name, value in request[HEADERS].items())
     if not connection.http2:
         transport.write(f"{start}{common}\r\n".encode())
-    stream = request[HIJACKED] = RawStream(transport, connection)
+    stream = request[HIJACKED] = RawStream(transport, connection, early_input)
     stream.linger_s = request.get(LINGER_S, 0.0)
     notes_of(request).on_hijack()
     return stream

@@ -306,6 +306,17 @@ async def test_a_hijack_gets_exactly_the_bytes_behind_its_request(server, body, 
     assert server.handled == ["version"]
 
 
+async def test_a_hijack_gets_the_input_that_was_sent_in_place_of_a_body(server, monkeypatch):
+    monkeypatch.setattr("api.server.http.BODY_END_S", 0.05)
+    server.app.authz = None  # a plugin is asked only when it can see the whole body
+    head = b"POST /containers/c/attach HTTP/1.1\r\nHost: d\r\nContent-Length: 1000000\r\n\r\n"
+    reader, writer = await server.send(head + b"one\n")
+    assert statuses(await reader.readuntil(b"\r\n\r\n")) == [200]
+    writer.write(b"two\n")
+    writer.write_eof()
+    assert await reader.read() == b"one\ntwo\n"
+
+
 async def test_an_unknown_protocol_of_a_session_is_named(server):
     response = await server.exchange(post("/session", b"", "Connection: Upgrade", "Upgrade: other"))
     assert statuses(response) == [400]
