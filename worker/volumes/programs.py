@@ -11,8 +11,9 @@ import shutil
 import signal
 import socket
 import subprocess
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -33,6 +34,8 @@ _PROGRESS_CPU_SHARE = 0.02
 
 cgroup: Path | None = None
 """The directory of the cgroup for the children. The daemon sets it once."""
+
+_listeners: ContextVar[tuple[Callable[[str], None], ...]] = ContextVar("listeners", default=())
 
 
 class Stalled(Unavailable):
@@ -56,6 +59,17 @@ class Child(NamedTuple):
         if code in bubblewrap.KILLED:
             errors = f"{self.name} was killed: node {socket.gethostname()} may be out of memory\n{errors}"
         return code, errors
+
+
+@contextmanager
+def listening(listener: Callable[[str], None]) -> Iterator[None]:
+    """`listener` gets each line of standard error as it is printed, from all children that the block and its tasks
+    start. So a caller that ends them at a time limit knows what they were waiting for."""
+    token = _listeners.set((*_listeners.get(), listener))
+    try:
+        yield
+    finally:
+        _listeners.reset(token)
 
 
 def require(program: str) -> str:
@@ -147,8 +161,12 @@ async def _wait_until_drained(process: asyncio.subprocess.Process) -> None:
 
 
 async def _read_excerpt(pipe: asyncio.StreamReader, size: int) -> str:
-    first, last = bytearray(), b""
+    first, last, unfinished = bytearray(), b"", b""
     while data := await pipe.read(1 << 16):
+        *lines, unfinished = (unfinished[:ERROR_BYTES] + data).split(b"\n")
+        for listener in _listeners.get():
+            for line in filter(bytes.strip, lines):
+                listener(line.decode(errors="replace"))
         room = size - len(first)
         first += data[:room]
         last = (last + data[room:])[-size:]

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections import deque
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any, TypeVar
 
 from api.errors import Unavailable
+from base.programs import quote_last_line
 from base.supervise import run_alongside
+from worker.volumes import programs
 from worker.volumes.filesystems import available
 
 T = TypeVar("T")
@@ -36,11 +39,16 @@ class Watchdog:
     async def run(self, work: Coroutine[Any, Any, T], stall_s: float | None = None) -> T:
         """Cancels the work and raises Unavailable."""
         self.set_timeout(stall_s or STALL_S)
+        said: deque[str] = deque([""], maxlen=1)
+        with programs.listening(said.append):
+            return await self._watch(work, said)
+
+    async def _watch(self, work: Coroutine[Any, Any, T], said: deque[str]) -> T:
         floor = min(available(self._directory), 0)  # a pass may still free space
         async with run_alongside(work) as task:
             while not (await asyncio.wait([task], timeout=POLL_S))[0]:
                 if available(self._directory) < floor:
                     raise Unavailable(f"not enough disk space on node {socket.gethostname()}: the copy would fill it")
                 if asyncio.get_running_loop().time() > self._deadline:
-                    raise Unavailable(f"the copy made no progress for {self._limit_s:g} s")
+                    raise Unavailable(f"the copy made no progress for {self._limit_s:g} s{quote_last_line(said[-1])}")
             return task.result()

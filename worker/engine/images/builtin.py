@@ -14,6 +14,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from api.errors import ShoalError, Unavailable
+from base.asyncprograms import communicate
+from base.programs import ProgramError
 from worker.engine.images import reference as references
 from worker.engine.images.model import BUILT_IN, minimal_config
 from worker.engine.images.platforms import HOST
@@ -64,15 +66,16 @@ def busybox_layer(binary: bytes, applets: list[str]) -> bytes:
 
 async def _list_applets(binary: Path) -> list[str]:
     process = await asyncio.create_subprocess_exec(
-        binary, "--list", stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE
+        binary,
+        "--list",
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
     )
     try:
-        async with asyncio.timeout(_LIST_TIMEOUT_S):
-            output, _ = await process.communicate()
-    except TimeoutError:
-        process.kill()
-        await process.wait()
-        raise Unavailable(f"{binary} --list does not answer") from None
+        output, _ = await communicate(process, f"{binary} --list", _LIST_TIMEOUT_S)
+    except ProgramError as error:
+        raise Unavailable(str(error)) from None
     if process.returncode != 0:
         raise Unavailable(f"{binary} --list failed with status {process.returncode}")
     return [line for line in output.decode("ascii").split() if "/" not in line]

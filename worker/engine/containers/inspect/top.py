@@ -16,6 +16,8 @@ from pathlib import Path
 
 from api.errors import InvalidArgument
 from api.types.container import TopResponse
+from base.asyncprograms import communicate
+from base.programs import ProgramError
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.states import not_running_error
 
@@ -94,12 +96,9 @@ async def _run_ps(binary: str, arguments: Sequence[str]) -> str:
         env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "COLUMNS": "4096"},
     )
     try:
-        async with asyncio.timeout(PS_TIMEOUT_S):
-            output, errors = await process.communicate()
-    except TimeoutError:
-        process.kill()
-        await process.wait()
-        raise InvalidArgument("ps does not end") from None
+        output, errors = await communicate(process, "ps", PS_TIMEOUT_S)
+    except ProgramError as error:
+        raise InvalidArgument(str(error)) from None
     if process.returncode != 0:
         first = errors.decode(errors="replace").strip().partition("\n")[0]
         raise InvalidArgument(f"ps: {first or f'exit status {process.returncode}'}")
