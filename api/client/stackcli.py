@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import shutil
@@ -20,6 +19,7 @@ from api.client import uiuser
 from api.errors import Cancelled, InvalidArgument, NotFound, Unavailable
 from api.rules import confirmedplan
 from api.types.audit import UI_USER_HEADER
+from base.programs import quote_last_line
 
 DEPLOY_S = 300.0
 """A compose file can make a command block. One that has begun its revision has the time limits of the command line."""
@@ -161,13 +161,15 @@ def _wait_for_output(
     process: subprocess.Popen[str], name: str, cancelled: threading.Event | None, begun: Path
 ) -> tuple[str, str]:
     """The stdout and stderr of the process, once it has exited."""
-    deadline = time.monotonic() + DEPLOY_S
+    deadline, said = time.monotonic() + DEPLOY_S, ""
     while time.monotonic() < deadline or begun.exists():
         if cancelled is not None and cancelled.is_set():
             raise Cancelled(f"{name} was cancelled")
-        with contextlib.suppress(subprocess.TimeoutExpired):
+        try:
             return process.communicate(timeout=POLL_S)
+        except subprocess.TimeoutExpired as error:
+            said = quote_last_line(error.stderr or error.stdout)
     raise Unavailable(
         f"{name} did not finish within {DEPLOY_S:g} s: it may be waiting for another deployment, for a registry, "
-        "or for a file that the compose file names"
+        f"or for a file that the compose file names{said}"
     )

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from api.errors import Internal
 from base.libc import pidfd_getfd, pidfd_open, pidfd_send_signal
+from base.programs import quote_last_line
 from worker.engine.networks.httpproxy import config, secondtry
 from worker.engine.networks.httpproxy.desired import Desired
 from worker.engine.networks.httpproxy.runtimeapi import Counters, RuntimeApi, Stream
@@ -69,7 +70,7 @@ def launch(program: str, directory: Path, files: Mapping[str, bytes], fds: Seque
     try:
         status = netns.call(namespace, run)
     except subprocess.TimeoutExpired:
-        raise Internal(f"{program} did not start within {START_S:g} s") from None
+        raise Internal(f"{program} did not start within {START_S:g} s{quote_last_line(output.read_bytes())}") from None
     if status != 0:
         lines = output.read_text(errors="replace").splitlines()
         reason = " ".join([line for line in lines if "ALERT" in line] or lines)

@@ -16,6 +16,7 @@ from api.errors import Internal, NotSupported
 from api.rules.ipam import parse_routes
 from api.types.wireguard import LINK, is_part_of
 from base.atomicfile import write_durably
+from base.programs import quote_last_line
 from worker.engine.networks.kernel.links import index_of
 from worker.engine.networks.kernel.listeners import list_sockets, socket_address
 from worker.engine.networks.kernel.rtnl import RouteSocket
@@ -51,8 +52,9 @@ def run_wg(*words: str, text: str = "") -> str:
         done = subprocess.run(["wg", *words], input=text, capture_output=True, text=True, timeout=WG_S, check=False)
     except FileNotFoundError:
         raise NotSupported("the program wg is missing: install wireguard-tools") from None
-    except subprocess.TimeoutExpired:
-        raise Internal(f"wg {words[0]} has not ended within {WG_S:.0f} s") from None
+    except subprocess.TimeoutExpired as error:
+        said = quote_last_line((error.stderr or b"").partition(b"`")[0])
+        raise Internal(f"wg {words[0]} has not ended within {WG_S:.0f} s{said}") from None
     if done.returncode:
         raise Internal(f"wg {words[0]} failed: {done.stderr.partition('`')[0].strip()}")
     return done.stdout
