@@ -8,6 +8,7 @@ import logging
 import os
 import re
 import socket
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime
@@ -22,6 +23,7 @@ from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from base import decoding
 from base.clock import NS, parse_time
+from base.programs import quote_last_line
 from base.supervise import run_alongside
 from base.text import parse_whole_number
 from worker.engine.files import pathcalls
@@ -44,6 +46,13 @@ LOCK_RETRY_S = 5.0
 LOCKING_S = 30.0
 OPEN_S = 120.0
 """restic retries an unreachable repository for a long time."""
+REFUSALS_MAX = 2
+"""From 0.18 on, restic also retries a wrong key or a missing bucket for 15 minutes. Earlier releases exit at once."""
+_RETRY = re.compile(r"returned error, retrying after \S+: (.*)")
+_PASSING = re.compile(
+    r'\b(?:Get|Head|Put|Post) "(?!.*x509)|\b50[0234]\b|try again|request rate|unavailable', re.IGNORECASE
+)
+"""The server was not reached, or is busy. Servers have their own words for a refusal, so all else counts as one."""
 _DIGEST = "sha256."
 _ORIGIN = "origin."
 _LOCKED = "repository is already locked"
@@ -113,6 +122,10 @@ class Damaged(Upstream):
     """A check has found files that are missing or have changed."""
 
 
+class _Refused(Upstream):
+    """restic was ended, because the server has refused its request again."""
+
+
 class Restic:
     def __init__(
         self, repository: Repository, cache: Path, waiting: Callable[[str], Awaitable[None]] | None = None
@@ -147,7 +160,12 @@ class Restic:
         # A directory is never created: its file system may just not be mounted.
         if self._location.startswith("/") and not await pathcalls.run(self._location, Path(self._location).is_dir):
             raise InvalidArgument(f"backup directory {self._location} does not exist on node {socket.gethostname()}")
-        code, data, errors = await self._run_with_timeout(["cat", "config", "--no-lock"])
+        try:
+            code, data, errors = await self._run_with_timeout(["cat", "config", "--no-lock"])
+        except _Refused as refusal:
+            if expected and not _ABSENT.search(refusal.message):
+                raise
+            return None
         if code and _WRONG_PASSWORD in errors and self._other_credentials:
             self._credentials = self._other_credentials.pop(0)
             return await self.find(expected=expected)
@@ -164,11 +182,27 @@ class Restic:
         return repository_id
 
     async def _run_with_timeout(self, words: Sequence[str]) -> tuple[int, bytes, str]:
+        """For the commands that open a repository. Raises _Refused if restic retries in vain, and Upstream."""
+        said: deque[str] = deque([""], maxlen=1)
+        refusals: list[str] = []
+
+        def listen(line: str) -> None:
+            said.append(line)
+            if (retry := _RETRY.search(line)) and not _PASSING.search(retry[1]):
+                refusals.append(retry[1])
+                if len(refusals) >= REFUSALS_MAX and not limit.expired():
+                    limit.reschedule(0)
+
         try:
-            async with asyncio.timeout(OPEN_S):
-                return await self._run_once(words, None)
+            async with asyncio.timeout(OPEN_S) as limit:
+                with programs.listening(listen):
+                    return await self._run_once(words, None)
         except TimeoutError:
-            raise Upstream(f"backup repository {self._location} did not respond in {OPEN_S:g} s") from None
+            if len(refusals) >= REFUSALS_MAX:
+                raise _Refused(self._open_error(refusals[-1]).message) from None
+            raise Upstream(
+                f"backup repository {self._location} did not respond in {OPEN_S:g} s{quote_last_line(said[-1])}"
+            ) from None
 
     def _open_error(self, errors: str) -> Upstream:
         hint = f". Check the host, the key and {backups.KNOWN_HOSTS}" if _NO_SESSION in errors else ""
@@ -364,6 +398,8 @@ class Restic:
                 options.append(sessions.option)
                 descriptors.append(sessions.descriptor)
                 ssh_errors = sessions.errors
+            said: deque[str] = deque([""], maxlen=1)
+            stack.enter_context(programs.listening(said.append))
             try:
                 code, data, errors = await programs.output(
                     ["restic", "--cleanup-cache", *options, *words],
@@ -378,7 +414,7 @@ class Restic:
             except programs.Stalled:
                 raise Upstream(
                     f"restic {words[0]} made no progress for {watchdog.STALL_S:g} s: the repository {self._location} "
-                    "did not respond"
+                    f"did not respond{quote_last_line(said[-1])}"
                 ) from None
 
     async def _choose_sandbox(self, words: Sequence[str], directory: Path | None) -> bubblewrap.Sandbox | None:
