@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from api.types.httpproxy import HttpConfig
+from base.programs import quote_last_line
 from base.unprivileged import User
 from manager.httpproxy import legoprogram, x509
 from manager.httpproxy.acmeclient import AcmeClient, AcmeError
@@ -35,6 +36,8 @@ _PROXIES: Final = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https
 _LOG_LINE: Final = re.compile(r"^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", re.MULTILINE)
 _COLOR: Final = re.compile(r"\x1b\[[0-9;]*m")
 _ERROR_OF_5: Final = re.compile(r'\bERROR\b.*? error=(".*")')
+_RATE_LIMITED: Final = re.compile(r"urn:ietf:params:acme:error:rateLimited")
+"""From 4.21 on, lego logs this error and then sleeps until the limit ends, which can take days."""
 _RETRY_AFTER: Final = re.compile(r"rateLimited.*retry after (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC")
 _CREDENTIAL_CHARACTERS_MIN: Final = 6
 
@@ -51,7 +54,9 @@ async def obtain(config: HttpConfig, settings: DnsSettings, request_pem: bytes) 
     except legoprogram.LegoFailed as error:
         raise AcmeError(str(error), refused=False) from None
     except subprocess.TimeoutExpired as error:
-        raise AcmeError(f"lego did not finish within {error.timeout:g} s", refused=error.timeout >= RUN_S) from None
+        said = quote_last_line(_hide_credentials(_COLOR.sub("", error.output), settings))
+        message = f"lego did not finish within {error.timeout:g} s{said}"
+        raise AcmeError(message, refused=error.timeout >= RUN_S) from None
 
 
 async def _order_certificate(program: str, config: HttpConfig, settings: DnsSettings, request_pem: bytes) -> bytes:
@@ -71,7 +76,7 @@ async def _order_certificate(program: str, config: HttpConfig, settings: DnsSett
         if config.acme.ca_pem:
             environment["LEGO_CA_CERTIFICATES"] = str(directory / "roots.pem")
         argv = [program, *_build_arguments(directory, config, settings, is_4=is_4)]
-        output = await legoprogram.run(argv, environment, RUN_S)
+        output = await legoprogram.run(argv, environment, RUN_S, _RATE_LIMITED)
         if chain_pem := _read_chain(directory):
             return chain_pem
     refused, wait_s = "Could not create client" not in output, retry_after_s(output, time.time())
@@ -131,12 +136,17 @@ def _read_chain(directory: Path) -> bytes:
 
 
 def _extract_failure_reason(output: str, settings: DnsSettings) -> str:
-    """The last message. A provider may quote its credentials in it."""
+    """The last message."""
     reason = _LOG_LINE.split(_COLOR.sub("", output))[-1]
     if quoted := _ERROR_OF_5.findall(reason):
         reason = quoted[-1]
         with contextlib.suppress(ValueError):  # Go has a few escapes that JSON lacks
             reason = json.loads(reason)
+    return _hide_credentials(reason, settings)
+
+
+def _hide_credentials(reason: str, settings: DnsSettings) -> str:
+    """A provider may quote them."""
     for name, value in sorted(settings.variables.items(), key=lambda item: -len(item[1])):
         if len(value) >= _CREDENTIAL_CHARACTERS_MIN:
             escaped = json.dumps(value, ensure_ascii=False)[1:-1]

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import mmap
 import os
+import re
 import shutil
 import subprocess
 import tempfile
+import time
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from base.programs import quote_last_line
 from base.unprivileged import User
 from manager.httpproxy.dnssettings import DnsSettings
 
 MEMORY: Final = "/dev/shm"
 HELP_S: Final = 10.0
+POLL_S: Final = 0.5
 INSTALL: Final = "Put a release from https://github.com/go-acme/lego/releases into /usr/local/bin on every manager"
 MISSING: Final = f"lego is not installed. {INSTALL}, or for some providers: apt install lego"
 _PROVIDER_PACKAGES: Final = b"/providers/dns/"
@@ -26,8 +31,11 @@ class LegoFailed(Exception):
     """It could not be started."""
 
 
-async def run(argv: Sequence[str], environment: Mapping[str, str], timeout_s: float) -> str:
-    """Returns its output. Raises LegoFailed, subprocess.TimeoutExpired."""
+async def run(
+    argv: Sequence[str], environment: Mapping[str, str], timeout_s: float, stop_at: re.Pattern[str] | None = None
+) -> str:
+    """Returns its output, or only the first line that matches `stop_at`: lego is then ended. Raises LegoFailed, and
+    subprocess.TimeoutExpired with the output."""
     user: dict[str, Any] = {"user": User.LEGO, "group": User.LEGO, "extra_groups": []} if os.geteuid() == 0 else {}
     environment = {**environment, "PATH": os.defpath}
     with tempfile.TemporaryFile(dir=MEMORY) as output:
@@ -39,12 +47,26 @@ async def run(argv: Sequence[str], environment: Mapping[str, str], timeout_s: fl
         except OSError as error:
             raise LegoFailed(f"cannot run {argv[0]}: {error.strerror}") from None
         try:
-            await asyncio.to_thread(process.wait, timeout_s)
+            return await asyncio.to_thread(_wait, process, output.fileno(), timeout_s, stop_at)
         finally:
             process.kill()
             await asyncio.to_thread(process.wait)
-        output.seek(0)
-        return output.read().decode(errors="replace")
+
+
+def _wait(process: subprocess.Popen[bytes], output: int, timeout_s: float, stop_at: re.Pattern[str] | None) -> str:
+    deadline = time.monotonic() + timeout_s
+    while True:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(POLL_S)
+        has_ended = process.returncode is not None
+        # lego writes at the file's offset, so reading must not move it.
+        text = os.pread(output, os.fstat(output).st_size, 0).decode(errors="replace")
+        if has_ended:
+            return text
+        if stop_at is not None and (line := next(filter(stop_at.search, text.split("\n")[:-1]), None)):
+            return line
+        if time.monotonic() >= deadline:
+            raise subprocess.TimeoutExpired(process.args, timeout_s, text)
 
 
 async def is_version_4(program: str) -> bool:
@@ -69,7 +91,9 @@ async def why_unusable(settings: DnsSettings) -> str:
         flags = ["--path=/"] if is_4 else []
         help_text = await run([program, *flags, "dnshelp", "-c", settings.provider], {}, HELP_S)
         is_left_out = is_4 and await asyncio.to_thread(_is_left_out, program, settings.provider)
-    except (LegoFailed, subprocess.TimeoutExpired, OSError) as error:
+    except subprocess.TimeoutExpired as error:
+        return f"cannot check lego: it did not finish within {error.timeout:g} s{quote_last_line(error.output)}"
+    except (LegoFailed, OSError) as error:
         return f"cannot check lego: {error}"
     if is_left_out or "is not yet supported" in help_text:
         return f"{program} has no DNS provider {settings.provider}. Check the name. {INSTALL}"
