@@ -14,6 +14,7 @@ import msgspec
 from api.client.client import Client, segment
 from api.client.responses import decode
 from api.errors import InvalidArgument, Unavailable
+from api.rules import discord
 from api.types.alerts import ALL, TYPES, AlertsReport, DeliveryResult, ReceiverBody, SettingsBody, SilenceBody
 from api.types.overview import Problem, ProblemEntry
 from base.clock import NS, parse_duration
@@ -64,7 +65,9 @@ def _build_parser() -> Parser:
     )
     add.add_argument("name", help="a name of your choice")
     add.add_argument("url", help=f"its address, with any login; {_FROM_INPUT}")
-    add.add_argument("--type", choices=TYPES, help="default: by the URL for SMTP, Slack and ntfy.sh, else webhook")
+    add.add_argument(
+        "--type", choices=TYPES, help="default: by the URL for SMTP, Slack, Discord and ntfy.sh, else webhook"
+    )
     add.add_argument("--from", dest="sender", default="", metavar="ADDRESS", help="for smtp: the sender")
     add.add_argument("--to", action="append", default=[], metavar="ADDRESS", help="for smtp: a recipient; repeatable")
     add.add_argument("--ca-file", metavar="FILE", help="trust these roots instead of the host's")
@@ -116,6 +119,8 @@ def _read_url(argument: str) -> str:
 
 
 def _type_of(url: str) -> str:
+    if discord.slack_url(url) is not None:
+        return "slack"
     starts = {"smtp": "smtp", "https://hooks.slack.com/": "slack", "https://ntfy.sh/": "ntfy"}
     without_login = re.sub(r"//[^/]*@", "//", url, count=1)
     return next((type_ for start, type_ in starts.items() if without_login.startswith(start)), "webhook")
@@ -157,6 +162,8 @@ def _send_test_alert(client: Client, args: argparse.Namespace) -> str:
         output.print_line(f"{result.name}: {result.error or 'delivered'}")
     if failed := [result.name for result in results if result.error]:
         raise Unavailable(f"the test failed for {', '.join(failed)}")
+    # Some services, such as the workflows of Microsoft Teams, accept a message and then drop it.
+    output.note("Has the message arrived? Shoal sees only that it was accepted.")
     return ""
 
 

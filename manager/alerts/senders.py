@@ -14,6 +14,7 @@ from urllib.parse import unquote, urlsplit
 import aiohttp
 from msgspec.structs import replace
 
+from api.rules import discord
 from api.types.alerts import Destination, Message
 from base.http import proxies
 from base.offload import Pool
@@ -49,6 +50,8 @@ async def deliver(destination: Destination, message: Message) -> str:
 
 async def send(destination: Destination, message: Message) -> str:
     """Returns a complaint if only some recipients got the message. Raises DeliveryError."""
+    if (url := discord.slack_url(destination.url)) is not None:
+        destination = replace(destination, type="slack", url=url)
     if destination.type != "smtp":
         _raise_for_status(await request(destination, "POST", formats.request(destination.type, message)))
         return ""

@@ -370,3 +370,30 @@ async def test_mail_and_its_login_go_only_to_a_trusted_server(
             assert await senders.send(to, MESSAGE) == ""
     for expected in (base64.b64encode(b"\0me\0p@ss"), b"Subject: [prod] Test message"):
         assert (expected in b"".join(heard)) == (not error)
+
+
+DISCORD = "https://discord.com/api/webhooks/1/KEY"
+
+
+@pytest.mark.parametrize("type_", ["slack", "webhook"])
+@pytest.mark.parametrize(
+    ("url", "requested"),
+    [
+        (DISCORD, f"{DISCORD}/slack"),
+        (f"{DISCORD}/slack", f"{DISCORD}/slack"),
+        (f"{DISCORD}/?thread_id=2", f"{DISCORD}/slack?thread_id=2"),
+        ("https://discordapp.com/api/v10/webhooks/1/KEY", "https://discordapp.com/api/v10/webhooks/1/KEY/slack"),
+    ],
+)
+async def test_discord_gets_the_format_of_slack_at_its_address_for_that(monkeypatch, type_, url, requested):
+    sent = []
+
+    async def request(destination, method, content):
+        sent.append((destination.url, "mrkdwn" in json.loads(content.body)))
+        return 204
+
+    monkeypatch.setattr(senders, "request", request)
+    other = "https://discord.com.example.com/api/webhooks/1/KEY"
+    for address in (url, other):
+        await senders.deliver(Destination(type=type_, url=address), MESSAGE)
+    assert sent == [(requested, True), (other, type_ == "slack")]
