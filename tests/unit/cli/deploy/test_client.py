@@ -20,6 +20,7 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv("DOCKER_HOST", raising=False)
+    monkeypatch.delenv("DOCKER_AUTH_CONFIG", raising=False)
     monkeypatch.delenv("DOCKER_CONTEXT", raising=False)
     return tmp_path / "config.json"
 
@@ -38,6 +39,25 @@ def test_a_login_goes_only_to_its_registry(config: Path) -> None:
         None,
         None,
     ]
+
+
+def test_logins_of_the_environment_come_first(config: Path, monkeypatch, capsys) -> None:
+    def auths(**users: str) -> str:
+        encoded = {f"{host}.test": base64.b64encode(f"{user}:key".encode()).decode() for host, user in users.items()}
+        return json.dumps({"auths": {host: {"auth": auth} for host, auth in encoded.items()}})
+
+    def users() -> list[str]:
+        return [decode_auth(auth_header(f"{host}.test/app")["X-Registry-Auth"]).username for host in "ab"]
+
+    config.write_text(auths(a="stored", b="stored"))
+    monkeypatch.setenv("DOCKER_AUTH_CONFIG", auths(a="job"))
+    assert (users(), capsys.readouterr().err) == (["job", "stored"], "")
+    for invalid in ("hunter2", '["hunter2"]', '{"auths": {"a.test": "hunter2"}}'):
+        monkeypatch.setenv("DOCKER_AUTH_CONFIG", invalid)
+        assert users() == ["stored", "stored"]
+        (warning,) = capsys.readouterr().err.splitlines()
+        assert "DOCKER_AUTH_CONFIG is ignored" in warning
+        assert "hunter2" not in warning
 
 
 def test_no_request_reaches_a_one_off_task() -> None:
