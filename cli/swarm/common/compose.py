@@ -18,7 +18,7 @@ from api.errors import InvalidArgument, NotFound
 from api.rules import references
 from api.rules.references import Reference
 from cli import output
-from cli.swarm.common import envfiles
+from cli.swarm.common import buildfile, envfiles
 
 FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 OVERRIDE_NAMES: Final = (
@@ -33,6 +33,9 @@ _MESSAGE: Final = re.compile(r'level=warning msg="(.*)"')
 _UNSET: Final = re.compile(r'The "(\w+)" variable is not set')
 _OBSOLETE_VERSION: Final = re.compile(r"`version` is obsolete")
 """That key has no effect, so the warning would only hide others."""
+_ONLY_FOR_SWARM: Final = re.compile(r" Swarm(?:'s)? |under Swarm$")
+"""From 5.6 on, Compose warns of each key that only a swarm applies. A deployment itself reports those that it cannot
+apply."""
 _UTF_16_LINE: Final = re.compile(r"unexpected character .*\\x00.*")
 """Compose quotes the first line of such an env file, which may have a password."""
 READ_BYTES_MAX: Final = 1000 * 1024
@@ -257,7 +260,7 @@ class Project:
         for text in self._warnings:
             if variable := _UNSET.match(text):
                 unset.append(variable[1])
-            elif not _OBSOLETE_VERSION.search(text):
+            elif not _OBSOLETE_VERSION.search(text) and not _ONLY_FOR_SWARM.search(text):
                 output.warn(text)
         if unset:
             output.warn(f"these variables are not set, and count as empty: {', '.join(sorted(unset))}")
@@ -315,7 +318,7 @@ class Project:
             command = [word for word in self._command if not word.startswith("--file=")]
             command += [f"--project-directory={self.directory}", "--file=-", f"--file={override.name}"]
             command += [*inputs.options, "build", *options, "--", *changes]
-            text = merged.stdout.encode()
+            text = buildfile.without_swarm_keys(merged.stdout).encode()
             done = subprocess.run(command, env=self._environment, input=text, pass_fds=inputs.descriptors, check=False)
             if done.returncode:
                 raise InvalidArgument(
