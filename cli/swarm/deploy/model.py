@@ -80,6 +80,8 @@ class ProjectPaths(msgspec.Struct, frozen=True, kw_only=True):
     name_of: Callable[[str], str] = lambda path: ""
     """As `Project.relative_name`."""
     state_of: Callable[[str], PathState] = lambda path: PathState.OTHER
+    is_tracked_text: Callable[[str], bool] = lambda path: False
+    """Whether the path is a text file that git tracks, and that is not empty."""
     present: Mapping[str, ServiceSpec] = {}
     """The stack's services, by name."""
     list_volumes: Callable[[], Collection[str]] = frozenset

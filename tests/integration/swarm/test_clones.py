@@ -228,9 +228,17 @@ def test_a_first_import_takes_the_files_of_the_live_revision(ann):
     assert "nothing would change" in ann.deploy("--dry-run")
 
 
+def test_a_tracked_text_file_needs_no_ro(ann):
+    ann.commit(compose("volumes: ['./a.conf:/a.conf']") | {"a.conf": "a"})
+    assert "is a text file that git tracks, so it is copied as with :ro" in ann.deploy(REMOTE)
+    script = "cat /a.conf; (echo b >/a.conf) 2>/dev/null || echo ' is read-only'"
+    assert ann.docker("exec", ann.containers()["web"], "sh", "-c", script).strip() == "a is read-only"
+    assert "nothing would change" in ann.clone("bob").deploy(REMOTE, "--dry-run")
+
+
 def test_a_writable_path_needs_the_flag_once_and_an_empty_directory_is_a_volume_of_the_user(ann):
     mounts = "user: '991:992', volumes: ['./a.conf:/a.conf', './b.conf:/b.conf:ro', './data:/data']"
-    ann.commit(compose(mounts) | {"a.conf": "a", "b.conf": "b", "data/.gitkeep": ""})
+    ann.commit(compose(mounts) | {"a.conf": "a\0", "b.conf": "b\0", "data/.gitkeep": ""})
     assert "--copy-project-mounts" in ann.deploy(REMOTE, status=1)
     ann.deploy(REMOTE, "--copy-project-mounts")
     assert ann.docker("exec", ann.containers()["web"], "stat", "-c", "%u:%g", "/data").strip() == "991:992"

@@ -21,7 +21,7 @@ from api.types.swarm import (
     VolumeOptions,
 )
 from base.text import parse_byte_size
-from cli.swarm.deploy.model import STACK, Copy, PathState, Workstation
+from cli.swarm.deploy.model import STACK, Copy, PathState, Workstation, mounts_of
 from cli.swarm.deploy.translate.document import Section
 from cli.swarm.deploy.translate.files import Files
 from cli.swarm.deploy.translate.projectvolumes import ProjectVolumes, Use
@@ -170,7 +170,25 @@ class Mounts:
 
     def _is_copy(self, mount: Mount) -> bool:
         """Whether the user accepts a copy in place of the project's path."""
-        return mount.read_only or self._workstation.copies_writable or self._stays_copy(mount.source)
+        return mount.read_only or self._workstation.copies_writable or self._counts_as_read_only(mount.source)
+
+    def _counts_as_read_only(self, source: str) -> bool:
+        """Whether a project's path is copied, although the file mounts it without `:ro`."""
+        return self._stays_copy(source) or self._is_setting(source)
+
+    def _is_setting(self, source: str) -> bool:
+        """A text file that git tracks belongs to the project, and is no data. Many Compose files omit its `:ro`."""
+        workstation = self._workstation
+        if workstation.is_manager or not workstation.is_project_path(source):
+            return False
+        # After a deployment on the manager, a service may have written to the file there. A copy would hide that.
+        name = PurePosixPath(source).name
+        present = (mount for spec in workstation.paths.present.values() for mount in mounts_of(spec))
+        is_bound = any(
+            mount.type == "bind" and not mount.read_only and PurePosixPath(mount.source).name == name
+            for mount in present
+        )
+        return not is_bound and workstation.paths.is_tracked_text(source)
 
     def _stays_copy(self, source: str) -> bool:
         workstation = self._workstation
@@ -200,14 +218,18 @@ class Mounts:
         written = (
             PurePosixPath(source)
             for source in _writable_host_paths(self._document)
-            if self._workstation.is_project_path(source) and not self._stays_copy(source)
+            if self._workstation.is_project_path(source) and not self._counts_as_read_only(source)
         )
         return not any(source.is_relative_to(directory) or directory.is_relative_to(source) for directory in written)
 
     def _add_copied_mount(self, entry: Section, mount: Mount, copy: Copy) -> None:
         """A directory, or a file that not all users may read, becomes a secret, whose data the API never shows."""
         target = FileTarget(name=mount.target, uid=str(copy.uid), gid=str(copy.gid), mode=copy.mode)
-        if not mount.read_only:
+        if not mount.read_only and self._is_setting(mount.source):
+            entry.note(
+                "source", "is a text file that git tracks, so it is copied as with :ro: the service cannot write to it"
+            )
+        elif not mount.read_only:
             entry.note("source", "is copied, so the service cannot write to it")
         self.copied.append(target)
         if copy.mode & 0o004 and not copy.is_private:

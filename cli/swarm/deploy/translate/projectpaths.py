@@ -6,6 +6,7 @@ import os
 import stat
 from collections.abc import Mapping
 from functools import cache, partial
+from pathlib import Path
 
 from api.client.client import Client
 from api.errors import Forbidden, InvalidArgument, NotFound, NotSupported
@@ -13,16 +14,19 @@ from api.rules.placeholders import PLACEHOLDER_BYTES_MAX, PLACEHOLDERS
 from api.types.readiness import ComposeContainers
 from api.types.swarm import ServiceSpec
 from api.types.volumeviews import SwarmVolumes
+from cli.swarm.common import git
 from cli.swarm.common.compose import Project
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.lock import history_of, stack_path
 from cli.swarm.deploy.model import PathState, ProjectPaths, mounts_of
+from cli.swarm.deploy.translate.copies import copy_of
 
 
 def describe_paths(client: Client, project: Project, stack: str, present: Mapping[str, ServiceSpec]) -> ProjectPaths:
     return ProjectPaths(
         name_of=project.relative_name,
         state_of=cache(partial(_state_in_project, project)),
+        is_tracked_text=cache(is_tracked_text),
         present=present,
         list_volumes=cache(partial(_list_volumes, client, stack)),
         find_compose_containers=cache(partial(_find_compose_containers, client, stack)),
@@ -51,6 +55,13 @@ def state_of(path: str) -> PathState:
     except OSError:
         return PathState.OTHER
     return PathState.EMPTY_FILE if stat.S_ISREG(status.st_mode) and not status.st_size else PathState.OTHER
+
+
+def is_tracked_text(path: str) -> bool:
+    """As for git, a file with a null byte is binary. That includes the files of databases."""
+    real = Path(os.path.realpath(path))  # git may track a link, and not its target
+    copy = copy_of(path) if os.path.isfile(real) else None
+    return copy is not None and b"\0" not in copy.data and real.name in git.list_tracked(real.parent)
 
 
 def _has_broken_link(path: str) -> bool:

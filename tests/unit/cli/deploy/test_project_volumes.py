@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
 from api.types.labels import CREATE_SUBPATH_LABEL, OWNER_LABEL
 from api.types.readiness import ComposeContainers
 from cli.swarm.deploy.model import Copy, PathState, ProjectPaths, Workstation, mounts_of
-from cli.swarm.deploy.translate.projectpaths import state_of
+from cli.swarm.deploy.translate.projectpaths import is_tracked_text, state_of
 from cli.swarm.deploy.translate.stack import translate
 from manager.controlapi.validate import service_spec
 
@@ -20,7 +22,17 @@ class Deployment:
     """`services`: the mounts of each, in the short syntax. `states`: of the paths that are not missing."""
 
     def __init__(
-        self, services, states=None, *, after=None, volumes=(), compose=NO_CONTAINERS, home="/p", users=(), **flags
+        self,
+        services,
+        states=None,
+        *,
+        after=None,
+        volumes=(),
+        compose=NO_CONTAINERS,
+        home="/p",
+        users=(),
+        tracked=(),
+        **flags,
     ):
         def state_of(path):
             return (states or {}).get(path.removeprefix(f"{home}/"), PathState.MISSING)
@@ -28,6 +40,7 @@ class Deployment:
         paths = ProjectPaths(
             name_of=lambda path: path.removeprefix(f"{home}/"),
             state_of=state_of,
+            is_tracked_text=lambda path: path.removeprefix(f"{home}/") in tracked,
             present=after.specs if after else {},
             list_volumes=lambda: volumes,
             find_compose_containers=lambda: compose,
@@ -232,3 +245,30 @@ def test_only_a_writable_path_that_was_copied_stays_a_copy():
     assert Deployment(services, FILLED, after=first, writable_copies=["data"]).specs == first.specs
     assert Deployment(services, FILLED, after=first, writable_copies=["other"]).refusals
     assert Deployment(services, FILLED, writable_copies=["data"]).refusals, "no service has that copy"
+
+
+def test_a_tracked_text_file_is_copied_from_another_machine_as_with_ro():
+    services = {"web": "data:/app.conf", "other": "data:/app.conf:ro"}
+    copied = Deployment(services, FILLED, tracked=["data"])
+    assert copied.refusals == []
+    assert copied.specs == Deployment(services | {"web": "data:/app.conf:ro"}, FILLED).specs
+    (note,) = copied.notes
+    assert "is a text file that git tracks, so it is copied as with :ro" in note
+    assert Deployment(services, FILLED).refusals
+
+    on_manager = Deployment(services, FILLED, tracked=["data"], is_manager=True, home="/srv")
+    assert on_manager.mounts("web") == {"/app.conf": "/srv/data"}
+    assert Deployment(services, FILLED, tracked=["data"], after=on_manager).refusals, "it may have been written there"
+
+
+def test_what_counts_as_a_tracked_text_file(tmp_path):
+    contents = {"app.conf": b"a\xe9\n", "empty": b"", "app.db": b"SQLite format 3\0", "untracked": b"a", "conf/a": b"a"}
+    (tmp_path / "conf").mkdir()
+    for name, data in contents.items():
+        (tmp_path / name).write_bytes(data)
+    (tmp_path / "link").symlink_to("untracked")
+    assert not is_tracked_text(str(tmp_path / "app.conf")), "there is no repository"
+    for words in (["init", "-q"], ["add", ".", ":!untracked"]):
+        subprocess.run(["git", *words], cwd=tmp_path, check=True)
+    names = [*contents, "conf", "link", "missing"]
+    assert [name for name in names if is_tracked_text(str(tmp_path / name))] == ["app.conf", "conf/a"]
