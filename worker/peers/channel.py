@@ -25,7 +25,7 @@ from base.supervise import OnFailure, TaskOwner, run_alongside, run_supervised
 from ca.identity import Identity
 from worker.agent.tunnels import Streams, forward
 from worker.peers import tls
-from worker.peers.stream import CHUNK_BYTES, PeerStream
+from worker.peers.stream import CHUNK_BYTES, NoConnection, PeerStream
 
 log = logging.getLogger(__name__)
 
@@ -123,7 +123,7 @@ class PeerChannel:
 
     @asynccontextmanager
     async def connect(self, peer: PeerAddress, service: str) -> AsyncIterator[PeerStream]:
-        """Raises Unavailable when the node cannot be reached. Leaving the block closes the connection at once: wait
+        """Raises NoConnection when the node cannot be reached. Leaving the block closes the connection at once: wait
         for a response first if the peer must get all that was written."""
         async with AsyncExitStack() as stack:
             stream = await self._open(peer, stack)
@@ -164,7 +164,7 @@ class PeerChannel:
                 stack.push_async_exit(attempt.pop_all())
                 return stream
         self._direct_failed.pop(peer.node_id, None)  # the node is down, which says nothing about firewalls
-        raise Unavailable(f"failed to connect to node {peer.node_id} ({'; '.join(failures[:2]) or 'no address'})")
+        raise NoConnection(f"failed to connect to node {peer.node_id} ({'; '.join(failures[:2]) or 'no address'})")
 
     async def _connect_direct(self, peer: PeerAddress) -> socket.socket:
         connection = socket.socket(socket.AF_INET6 if ":" in peer.addr else socket.AF_INET)

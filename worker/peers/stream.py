@@ -34,9 +34,13 @@ class _Kind(enum.IntEnum):
     ERROR = 4
 
 
+class NoConnection(Unavailable):
+    """The connection has broken, or could not be made. The peer itself has reported no error."""
+
+
 class PeerStream:
-    """One task may read while another writes. Every method raises Unavailable when the connection breaks, and the
-    reading ones raise the error that ended the other side's handler."""
+    """One task may read while another writes. Every method raises NoConnection when the connection breaks, and
+    the reading ones raise the error that ended the other side's handler."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, peer: Subject) -> None:
         self._reader = reader
@@ -104,5 +108,5 @@ class PeerStream:
         except msgspec.DecodeError as error:
             raise InvalidArgument(f"node {self.peer.node_id} sent an invalid message: {error}") from None
 
-    def _connection_lost_error(self, cause: object) -> Unavailable:
-        return Unavailable(f"lost the connection to node {self.peer.node_id}: {cause}")
+    def _connection_lost_error(self, cause: object) -> NoConnection:
+        return NoConnection(f"lost the connection to node {self.peer.node_id}: {cause}")

@@ -147,7 +147,7 @@ class VolumeAgent:
                     await self._changed.wait()
         if (order := self._find_permission(stream, request)) is None:
             raise Forbidden(f"the leader has not named node {stream.peer.node_id} for this copy")
-        serving = self._sources[order.id].serve_pass(stream, request, order)
+        serving = self._sources[order.id].serve_alone(stream, request, order)
         async with (
             run_alongside(serving) as served,
             run_alongside(self._wait_until_withdrawn(stream, request)) as withdrawn,

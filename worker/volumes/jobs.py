@@ -30,6 +30,7 @@ from worker.peers.channel import PeerChannel
 from worker.volumes.backups import Backups, Observer
 from worker.volumes.copies import STANDBY, Complete, Copies
 from worker.volumes.local import LocalVolumes
+from worker.volumes.reconnect import repeat_after_outage
 from worker.volumes.replica import Replica
 from worker.volumes.restores import replace_volumes
 
@@ -150,7 +151,7 @@ class Jobs:
                     await asyncio.wait((live, due), return_when=asyncio.FIRST_COMPLETED)
                     if not due.done():
                         await live
-            await replica.run_pass(Mode.FINAL)
+            await repeat_after_outage(partial(replica.run_pass, Mode.FINAL))
         await replica.flush()
         await self._copies.mark_complete(
             order.id, Complete(side="a", volumes=replica.volumes, repaired=replica.repaired)
@@ -160,14 +161,14 @@ class Jobs:
         for path in order.binds:
             if not is_dockerd_path(path) and not await pathcalls.run(path, partial(os.path.lexists, path)):
                 raise NotFound(f"node {socket.gethostname()} lacks {path}, which the service mounts")
-        await replica.describe()
+        await repeat_after_outage(replica.describe)
         for task in order.images:
             with suppress(ShoalError, TimeoutError):  # the task reports what it cannot get
                 async with asyncio.timeout(PULL_S):
                     await self._pull(task)
         while True:
-            await replica.converge()
-            await replica.describe()  # the disk may have filled up meanwhile
+            await repeat_after_outage(replica.converge)
+            await repeat_after_outage(replica.describe)  # the disk may have filled up meanwhile
             self._copies.require_free_names(order.volumes, order.generation)
             await self._report(VolumeReport(id=order.id, ready=True, progress=replica.progress))
             await asyncio.sleep(REFRESH_S)

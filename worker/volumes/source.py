@@ -45,6 +45,24 @@ class Source:
         self._container_id = container_id
         self._indexes: dict[Path, Index] = {}
         self._freezes_paid_at = 0.0
+        self._turn = asyncio.Lock()
+        self._superseded = asyncio.Event()
+        """Set for the latest pass when another one is requested."""
+
+    async def serve_alone(self, stream: PeerStream, request: PassRequest, order: ServeOrder) -> None:
+        """As `serve_pass`, but an earlier pass is ended first, because both would use the same checksums. The target
+        can notice a broken connection, and repeat its pass, before this node does."""
+        self._superseded.set()
+        self._superseded = superseded = asyncio.Event()
+        async with (
+            self._turn,
+            run_alongside(self.serve_pass(stream, request, order)) as served,
+            run_alongside(superseded.wait()) as waiting,
+        ):
+            await asyncio.wait((served, waiting), return_when=asyncio.FIRST_COMPLETED)
+            if not served.done():
+                raise Conflict("the target has begun another pass")
+            await served
 
     async def serve_pass(self, stream: PeerStream, request: PassRequest, order: ServeOrder) -> None:
         if not permits_mode(order, request.mode):

@@ -17,6 +17,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.heartbeat("5s")
 
 MOVE = {"shoal.volumes": "move"}
+MANAGERS = ("m1", "m2", "m3")
 
 
 def other(worker):
@@ -129,13 +130,32 @@ def test_workers_that_do_not_reach_each_other_copy_through_a_manager(lab):
     assert (writer.path(writer.running(other(source))) / "large").read_bytes() == content
 
 
+@pytest.mark.parametrize("fault", ["kill", "power_off"])
+def test_a_move_through_a_manager_goes_on_when_that_manager_fails(lab, fault):
+    name = f"rerouted-{fault[0]}"
+    writer = Writer(lab, name)
+    source = writer.create(MOVE)
+    content = os.urandom(60 << 20)
+    (writer.path(source) / "large").write_bytes(content)
+    lab.partition(["w1"], ["w2"])
+
+    def received():
+        return {host: int(lab.run(host, "cat", "/sys/class/net/eth0/statistics/rx_bytes").stdout) for host in MANAGERS}
+
+    before = received()
+    writer.ok("move", "-d", name)
+    relay = until(lambda: next((host for host, size in received().items() if size > before[host] + (4 << 20)), None))
+    getattr(lab, fault)(relay)
+    try:
+        writer.manager = next(host for host in MANAGERS if host != relay)
+        assert (writer.path(writer.running(other(source))) / "large").read_bytes() == content
+        assert writer.lines(other(source)) >= writer.lines(source, writer.old_copies(source)[0])
+    finally:
+        lab.start(relay)
+        swarm.wait_ready(lab, 5)
+
+
 def test_a_move_goes_on_under_a_new_leader(lab):
-    # After an earlier test's partition, a worker copies through a manager for a minute, and such a copy ends when
-    # that manager fails. A new daemon connects directly.
-    for worker in ("w1", "w2"):
-        lab.stop(worker)
-        lab.start(worker)
-    swarm.wait_ready(lab, 5)
     leader = next(row["Hostname"] for row in swarm.nodes(lab, "m1") if row["ManagerStatus"] == "Leader")
     writer = Writer(lab, "orphan", next(host for host in ("m1", "m2") if host != leader))
     source = writer.create(MOVE)
