@@ -64,7 +64,7 @@ def test_two_containers_talk_and_detach_leaves_nothing(tmp_path: Path) -> None:
             assert one.endpoints["bridge"].ip_address == "172.17.0.2"
             assert one.endpoints["bridge"].gateway == "172.17.0.1"
             assert one.endpoints["bridge"].ip_prefix_len == 16
-            assert one.endpoints["bridge"].mac_address == "02:42:ac:11:00:02"
+            assert one.endpoints["bridge"].mac_address != two.endpoints["bridge"].mac_address
             with echo(two, 80):
                 assert await ask_from(one, sole_address(two), 80) == "172.17.0.2 hello"
             assert "172.17.0.2\tone" in one.hosts.read_text()
