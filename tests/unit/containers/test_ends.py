@@ -131,6 +131,7 @@ async def test_host_shutdown_stops_all_containers_and_boot_restarts_those_not_st
         ("HUP", 3600, 0, False),
         ("QUIT", 3600, 1, False),  # a dump of threads
         ("HUP", 0, 129, True),
+        ("USR1", 0, 4, True),
         ("USR2", 3, 0, True),
         ("INT", 3, 1, True),
         ("TERM", 3600, 1, True),  # the stop signal, however long the program needs

@@ -65,9 +65,8 @@ class Container:
         self.new_data: NewData | None = None
         """None if the run gets no early health checks. That includes an adopted run: the state of its volumes at the
         start is unknown, and a new daemon must not check all its tasks at once."""
-        self.signals: dict[int, float] = {}
-        """Those that clients have sent to this run and that may end it, each with the monotonic time until which an
-        end can be its effect."""
+        self.signals: dict[int, int] = {}
+        """Those that clients have sent to this run and that may end it, each with the time in nanoseconds."""
         self.going = False
         """The container is being removed by force: its removal follows the end of its run."""
         self.damaged = False

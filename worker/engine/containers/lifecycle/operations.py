@@ -197,8 +197,7 @@ class Lifecycle:
                 await self._mark_stopped(container)
             elif _may_end_with(container, number):
                 # It may be a command, so only the end of the run can tell whether the user has stopped the container.
-                wait_s = max(_stop_timeout(container, STOP_TIMEOUT_S), STOP_TIMEOUT_S)
-                container.signals[number] = self._deps.clock.monotonic() + wait_s
+                container.signals[number] = self._deps.clock.now_ns()
             if number == SIGKILL:
                 await self._kill(container)
                 await self._runs.call_off(container)

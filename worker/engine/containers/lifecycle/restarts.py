@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterable
 
 import msgspec
 
@@ -16,6 +15,9 @@ DELAY_MAX_S = 60.0
 STEADY_NS = 10 * NS
 """After a run of this length the next one begins soon again. Earlier failures are forgotten, unless the policy limits
 their number."""
+AT_ONCE_NS = 2 * NS
+SHUTDOWN_NS = 10 * NS
+"""After a signal, see `is_ended_by`. A longer stop timeout extends the second."""
 assert DELAY_MAX_S > FIRST_DELAY_S, "the delay grows"
 
 
@@ -45,14 +47,15 @@ def decide_after_exit(
     return RestartDecision(delay_s, 1 if steady and not limit else failures + 1)
 
 
-def is_ended_by(signals: Iterable[int], exit_code: int) -> bool:
-    """Whether an exit is the effect of one of the signals that a client has sent just before.
+def is_ended_by(number: int, *, after_ns: int, exit_code: int, stop_timeout_s: int) -> bool:
+    """Whether an exit is the effect of a signal that a client has sent `after_ns` before.
 
-    Programs take most signals for commands, such as SIGHUP for a reload, and a crash after a command is a crash. So
-    the process must have died of the signal, or have exited cleanly. SIGINT and SIGQUIT ask for an exit, and programs
-    respond to them with any status.
+    Programs take most signals for commands, such as SIGHUP for a reload, and a later crash is a crash. So unless the
+    exit follows at once, it must look like a shutdown: in time, and clean or by that signal. SIGINT and SIGQUIT ask for
+    a shutdown, and programs respond to them with any status.
     """
-    return any(number in (signal.SIGINT, signal.SIGQUIT) or exit_code in (0, 128 + number) for number in signals)
+    is_shutdown = number in (signal.SIGINT, signal.SIGQUIT) or exit_code in (0, 128 + number)
+    return after_ns <= (max(stop_timeout_s * NS, SHUTDOWN_NS) if is_shutdown else AT_ONCE_NS)
 
 
 def starts_with_daemon(

@@ -99,11 +99,11 @@ class Supervisor:
         deps = self._deps
         again: RestartDecision | None = None
         oom_reported = container.record.oom_killed
-        signals = [number for number, until in container.signals.items() if deps.clock.monotonic() <= until]
+        is_stopped = _is_ended_by_client(container, ended)
 
         def exit_fields(record: ContainerRecord) -> dict[str, Any]:
             nonlocal again
-            if is_ended_by(signals, ended.code):
+            if is_stopped:
                 record = replace(record, manually_stopped=True)
             again = _decide_restart(record, ended.code, ended.at_ns - record.started_ns, record.failures)
             return {
@@ -196,6 +196,14 @@ class Supervisor:
         if container.record.status is Status.RESTARTING:
             await self._deps.store.save(container, status=Status.EXITED, manually_stopped=True, failures=0)
             container.finish()
+
+
+def _is_ended_by_client(container: Container, ended: Exit) -> bool:
+    timeout_s = container.record.config.stop_timeout or 0
+    return any(
+        is_ended_by(number, after_ns=ended.at_ns - sent_ns, exit_code=ended.code, stop_timeout_s=timeout_s)
+        for number, sent_ns in container.signals.items()
+    )
 
 
 def _decide_restart(record: ContainerRecord, exit_code: int, ran_ns: int, failures: int) -> RestartDecision | None:
