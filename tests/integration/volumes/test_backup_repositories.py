@@ -15,6 +15,7 @@ from tests.integration.shoald import running
 from tests.integration.sshhost import PORT, SSHD, SshHost
 from tests.integration.volumes.test_backups import location, plain_restic, template
 from tests.site import packages
+from tests.support import programs
 from tests.support.privateca import issue_certificate
 from tests.support.waiting import until
 
@@ -149,10 +150,17 @@ def serving_s3(api, minio, directory):
             server.kill()
 
 
-def test_backup_to_an_s3_repository(minio, tmp_path):
+@pytest.mark.parametrize("release", ["installed", "trixie"])
+def test_backup_to_an_s3_repository(minio, tmp_path, release):
+    """The bucket does not exist yet."""
     (credentials := tmp_path / "backup.env").write_text(S3_CREDENTIALS)
-    with running() as api, serving_s3(api, minio, tmp_path):
-        check_round_trip(api, "s3:http://127.0.0.1:9000/backups", credentials)
+    before = "" if release == "installed" else f"PATH={programs.debian(release, 'restic')}/usr/bin:$PATH; "
+    repository = "s3:http://127.0.0.1:9000/backups"
+    with running(before=before) as api, serving_s3(api, minio, tmp_path):
+        check_round_trip(api, repository, credentials)
+        credentials.write_text(S3_CREDENTIALS.replace("=user", "=other"))
+        refused = volume(api, "backups", "--repository", repository, "--credentials", credentials)
+        assert "Access Key Id you provided does not exist" in refused.stderr
 
 
 def test_s3_with_a_private_authority_in_the_credentials_or_on_the_host(minio, tmp_path):
