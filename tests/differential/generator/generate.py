@@ -15,6 +15,7 @@ from random import Random
 from tests.differential.generator.flags import Flag
 from tests.differential.generator.requests import ANY, Request, fields
 from tests.differential.generator.sequence import Command, Sequence
+from tests.differential.generator.tools import PartialLoad, Recreation
 from tests.differential.generator.values import VALUES, candidate_values
 
 Help = Mapping[str, tuple[Flag, ...]]
@@ -369,6 +370,22 @@ def _ask(draft: Draft) -> Command:
     return Request((method, path), (), tuple(body))
 
 
+def _recreate(draft: Draft) -> Command:
+    old = draft.container()
+    draft.requests += 1
+    name, variant = f"$N-copy{draft.requests}", draft.random.choice(("networks", "networks", "plain"))
+    for names in (draft.stays, draft.ends):
+        if old in names:
+            names.append(name)
+    return Recreation(("POST", f"/containers/create?name={name}"), (), (f"/containers/{old}/json", variant))
+
+
+def _load(draft: Draft) -> Command:
+    image, variant = draft.image(), draft.random.choice(("absent", "unnamed", "empty"))
+    draft.images.append(f"$N:{variant}")
+    return PartialLoad(("POST", "/images/load?quiet=1"), (), (f"/images/{image}/get", variant))
+
+
 Weighed = tuple[Callable[[Draft], Command], int]
 """What draws a kind of commands, and how often this kind is drawn; 0: only if it is asked for."""
 _VERBS: tuple[Weighed, ...] = (
@@ -391,6 +408,8 @@ _VERBS: tuple[Weighed, ...] = (
     (_image, 2),
     (_list, 6),
     (_whole, 25),
+    (_recreate, 4),
+    (_load, 2),
     (_request, 0),
     (_ask, 0),
 )

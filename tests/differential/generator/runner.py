@@ -34,6 +34,7 @@ from tests.differential.generator.known_differences.requests import REQUESTED
 from tests.differential.generator.requests import Request
 from tests.differential.generator.sequence import Command, Sequence
 from tests.differential.generator.snapshot import LOOK, Surveyor, members_by_name, structure_outcome
+from tests.differential.generator.tools import Derived
 from tests.differential.run import Engine, run_program
 
 TAG = "gen"
@@ -104,6 +105,8 @@ class Runner:
         surveyor = self.surveyors[engine]
 
         def step(command: Command) -> Outcome:
+            if isinstance(command, Derived):
+                return _derived(engine, command, *Command(command.verb, (), command.rest).filled(values))
             if isinstance(command, Request):
                 asked = _asked(engine, *command.filled(values))
                 # Programs tell most faults apart by their status alone.
@@ -206,7 +209,14 @@ def _name(command: Command) -> str:
     return " ".join(command.verb[:2] if command.verb[0] in _ROOMS else command.verb[:1])
 
 
-def _asked(engine: Engine, method: str, path: str, body: str) -> Outcome:
+def _derived(engine: Engine, command: Derived, method: str, path: str, source: str, variant: str) -> Outcome:
+    first = ask(engine.socket, "GET", f"/v{engine.version}{quote(source)}")
+    if first.status != 200:
+        return Outcome(first.status, "", "")
+    return _asked(engine, method, path, command.derive(first.body, variant))
+
+
+def _asked(engine: Engine, method: str, path: str, body: str | bytes) -> Outcome:
     """The response to a request, told as the docker CLI tells it."""
     path, headers = quote(path, safe="/?&=%+"), {"Content-Type": "application/json"} if body else {}
     try:

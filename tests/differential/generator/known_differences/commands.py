@@ -161,6 +161,20 @@ KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
         when=conditions.as_inspected,
     ),
     KnownDifference(
+        r"create\.err",
+        "a container keeps a block I/O weight that this kernel lacks, so its copy gets the warning again",
+        r"(WARNING: Your kernel does not support Block I/O weight[^\n]*\n)+",
+        "",
+        when=conditions.command_has(r"name=\S+-copy") & earlier("--blkio-weight|BlkioWeight"),
+    ),
+    KnownDifference(
+        r"end\.json/containers/.*-copy\d+/NetworkSettings/(EndpointID|Gateway|IPAddress|IPPrefixLen)",
+        "a container that does not run has no address, also if it was created with the settings of one that does",
+        "''|0",
+        r"'<id>'|'<ip>'|\d+",
+        when=conditions.has_ended,
+    ),
+    KnownDifference(
         r"(end|(network )?inspect)\.json/.*/MacAddress",
         "an address that was asked for is shown at once, one that an engine chose while it is used",
         r"''|'<mac>'|'[0-9a-f:-]+'",

@@ -465,6 +465,14 @@ REFUSALS: tuple[KnownDifference, ...] = (
         ends=True,
     ),
     KnownDifference(
+        r"(run|start|restart)\.err",
+        "two endpoints with one MAC address would take each other's traffic",
+        r".*MAC address \S+ is already in use on network .*",
+        rf"{_NOT_YET}|.*Address already in use.*",
+        when=earlier(r"mac-address|MacAddress|/json ?networks"),
+        ends=True,
+    ),
+    KnownDifference(
         _CREATE,
         "a multicast address is refused at once, not by the start",
         r".*invalid MAC address 01:00:5e:00:00:01.*",
