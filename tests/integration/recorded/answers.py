@@ -19,6 +19,8 @@ _TIME = re.compile(r"\b(?!0001)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d
 _ROOT = re.compile(r"/tmp/[^:]*?shoald-[^/]*")
 _AGE = re.compile(r"(Less than a second|About a minute|\d+ (?:second|minute)s?)\b")
 _VARIES = re.compile(r"(^|\.)(Created|Size|VirtualSize|SizeRw|SizeRootFs|time|timeNano|Pid|PID|Index|size)$")
+_RANDOM_MAC = re.compile(r"NetworkSettings\.(Networks\.bridge\.)?MacAddress$")
+_MAC = re.compile(r"02:42(:[0-9a-f]{2}){4}")
 _MAY_BE_EMPTY = re.compile(r"^blkio_stats\.io_servic")
 """The kernel counts a disk's work from its first."""
 _OF_EVERY_ANSWER = ("api-version", "docker-experimental", "ostype", "server")
@@ -94,5 +96,7 @@ def _walk(value: Any, path: str, names: Names, kinds: bool, vary: Container[str]
             yield path, "<yes or no>" if kinds else value
         case int() | float():
             yield path, "<number>" if kinds or (value and _VARIES.search(path)) else value
+        case str() if _RANDOM_MAC.search(path) and _MAC.fullmatch(value) and not kinds:
+            yield path, "<mac>"
         case _:
             yield path or "body", "<text>" if kinds and value else names.plain(value)
