@@ -132,7 +132,7 @@ _HTTP: Final = (
     "shoal.http.{name}|there is no service {name} with a route|no task of {name} is running and healthy",
     "no ACME directory is set|the CA's terms of service are not accepted|secret {name} does not exist",
     "cannot use secret {name}|line {n} is not NAME=value {...}|the order is invalid|lego|lego is not installed",
-    "the CA offers no HTTP-01 challenge for this name|lego did not finish within {n} s",
+    "the CA offers no HTTP-01 challenge for this name|lego did not finish within {n} s|Its last message",
     "lego needs a contact address: shoal http set --acme-email ADDRESS",
     "the CA has issued a certificate for another name",
     "the new certificate is due for renewal already: check the leader's clock|cannot use the CA's response",

@@ -55,8 +55,8 @@ async def obtain(config: HttpConfig, settings: DnsSettings, request_pem: bytes) 
         raise AcmeError(str(error), refused=False) from None
     except subprocess.TimeoutExpired as error:
         said = quote_last_line(_hide_credentials(_COLOR.sub("", error.output), settings))
-        message = f"lego did not finish within {error.timeout:g} s{said}"
-        raise AcmeError(message, refused=error.timeout >= RUN_S) from None
+        message = f"lego did not finish within {error.timeout:g} s"
+        raise AcmeError(message + said, refused=error.timeout >= RUN_S) from None
 
 
 async def _order_certificate(program: str, config: HttpConfig, settings: DnsSettings, request_pem: bytes) -> bytes:

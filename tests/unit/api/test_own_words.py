@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 
 from api.rules import descriptions
+from base.programs import quote_last_line
 from lab.paths import ROOT
 from manager.spec.checks import CHECKS
 
@@ -73,6 +74,12 @@ def test_no_reason_that_the_managers_write_is_hidden():
     assert len(found) > 50
     hidden = [text for text, shown in found.items() if not shown]
     assert not hidden, "\n".join(["add these clauses to api/rules/descriptions.py:", *hidden])
+
+
+def test_the_last_message_of_a_program_is_hidden_but_not_the_time_limit():
+    for own in ("lego did not finish within 3600 s", "restic backup made no progress for 120 s"):
+        shown = descriptions.hide_quotation(own + quote_last_line("token hunter2"))
+        assert shown == f"{own}. Its last message: {descriptions.HIDDEN}"
 
 
 def test_each_check_says_whether_its_reasons_quote_errors():
