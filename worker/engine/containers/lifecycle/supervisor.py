@@ -21,7 +21,7 @@ from base.clock import NS
 from base.supervise import OnFailure, cancel_and_wait
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
-from worker.engine.containers.lifecycle.restarts import RestartDecision, decide_after_exit
+from worker.engine.containers.lifecycle.restarts import RestartDecision, decide_after_exit, is_ended_by
 from worker.engine.containers.lifecycle.start import Starter
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.rootfs import Rootfs
@@ -99,12 +99,16 @@ class Supervisor:
         deps = self._deps
         again: RestartDecision | None = None
         oom_reported = container.record.oom_killed
+        is_stopped = _is_ended_by_client(container, ended)
 
         def exit_fields(record: ContainerRecord) -> dict[str, Any]:
             nonlocal again
+            if is_stopped:
+                record = replace(record, manually_stopped=True)
             again = _decide_restart(record, ended.code, ended.at_ns - record.started_ns, record.failures)
             return {
                 "status": Status.RESTARTING if again else Status.EXITED,
+                "manually_stopped": record.manually_stopped,
                 "pid": 0,
                 "exit_code": ended.code,
                 "oom_killed": ended.oom,
@@ -192,6 +196,14 @@ class Supervisor:
         if container.record.status is Status.RESTARTING:
             await self._deps.store.save(container, status=Status.EXITED, manually_stopped=True, failures=0)
             container.finish()
+
+
+def _is_ended_by_client(container: Container, ended: Exit) -> bool:
+    timeout_s = container.record.config.stop_timeout or 0
+    return any(
+        is_ended_by(number, after_ns=ended.at_ns - sent_ns, exit_code=ended.code, stop_timeout_s=timeout_s)
+        for number, sent_ns in container.signals.items()
+    )
 
 
 def _decide_restart(record: ContainerRecord, exit_code: int, ran_ns: int, failures: int) -> RestartDecision | None:
