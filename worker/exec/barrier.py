@@ -18,9 +18,6 @@ from worker.engine.files import pathcalls
 from worker.exec.dependencies import expand_templates
 from worker.exec.predecessors import Hold, LocalTask, shared_uses, why_blocked
 
-FREEING_S = 15.0
-"""Within this time, the engine removes the writable layer of an ended task from a full disk (`gc/pressure.py`)."""
-
 
 class StartBarrier:
     """Shared by all controllers of a node. A task counts as running from `track` until `release`, so after a restart of
@@ -37,8 +34,6 @@ class StartBarrier:
         self._unresolved: set[str] = set()
         """The IDs of the tasks with paths that may be symbolic links."""
         self._strays: set[str] = set()
-        self._exited_at: dict[str, float] = {}
-        """By service ID, the last exit of a task within `FREEING_S`."""
         self._changed = asyncio.Event()
 
     def track(self, task: Task, status: TaskStatus) -> None:
@@ -85,12 +80,8 @@ class StartBarrier:
 
     def release(self, task: Task) -> None:
         """The task's container is not running and will never start. Idempotent."""
-        if (known := self._tasks.pop(task.id, None)) is None:
+        if self._tasks.pop(task.id, None) is None:
             return
-        if known.started:
-            now = self._clock.monotonic()
-            self._exited_at = {service: at for service, at in self._exited_at.items() if now - at < FREEING_S}
-            self._exited_at[task.service_id] = now
         self._with_data.pop(task.id, None)
         self._unresolved.discard(task.id)
         slot = (task.service_id, task.slot)
@@ -99,11 +90,9 @@ class StartBarrier:
             del self._slots[slot]
         self._notify_waiters()
 
-    def may_free_space(self, task: Task) -> bool:
-        """Whether an earlier task of the service is stopping, or has just exited. Its files may fill the disk."""
-        exited_at = self._exited_at.get(task.service_id)
-        return (exited_at is not None and self._clock.monotonic() - exited_at < FREEING_S) or any(
-            other.task.service_id == task.service_id and other.started and other.stopping_since is not None
+    def has_stopping_task(self, service_id: str) -> bool:
+        return any(
+            other.task.service_id == service_id and other.started and other.stopping_since is not None
             for other in self._tasks.values()
         )
 

@@ -54,6 +54,8 @@ log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
 """After the engine failed to show, stop or remove a container."""
+FREEING_S = 15.0
+"""Within this time, the engine removes the writable layer of an ended task from a full disk (`gc/pressure.py`)."""
 OBSERVE_S = 60.0
 """A running container is observed again after this time, even if the engine has announced no change."""
 SILENCE_S = 5.0
@@ -197,6 +199,7 @@ class Controller:
         if task.desired_state > TaskState.RUNNING:
             self._ending.set()
         self._barrier = barrier
+        self._space_deadline: float | None = None
         self._exited = False
         """The container is not running and will never start."""
         self.has_observed = False
@@ -382,17 +385,21 @@ class Controller:
             )
         if error is None or (action is Action.PREPARE and self._ending.is_set()):
             return
-        # A restart is how a user frees a disk that the service has filled, so that disk must not fail the restart.
-        awaits_space = (
-            action is Action.PREPARE
-            and diskerrors.NO_SPACE in error.message
-            and self._barrier.may_free_space(self.task)
-        )
-        if action in (Action.PREPARE, Action.START) and not awaits_space:
+        if action is Action.START or (action is Action.PREPARE and not self._awaits_space(error)):
             await self._report_start_failure(action, error)
             return
         log.warning("action failed task_id=%s action=%s error=%s", self.task.id, action.value, error)
         await self._pause()
+
+    def _awaits_space(self, error: ShoalError) -> bool:
+        """A restart is how a user frees a disk that the service has filled, so that disk must not fail the restart.
+        This task can arrive before the order to stop its predecessor does."""
+        if diskerrors.NO_SPACE not in error.message:
+            return False
+        now = self._clock.monotonic()
+        if self._space_deadline is None or self._barrier.has_stopping_task(self.task.service_id):
+            self._space_deadline = now + FREEING_S
+        return now < self._space_deadline
 
     async def _report_start_failure(self, action: Action, error: ShoalError) -> None:
         """The task failed with its preparation or start; the exit code is the engine's for such a failure."""

@@ -84,9 +84,9 @@ def check_disk(uses: Sequence[DiskUse], cleared: Amounts) -> Iterator[HostFindin
         names = ", ".join(user for user, _ in find_largest(cleared))
         what = f"the disk ran full, and the files of ended tasks of {names} were removed"
     largest = find_largest(peaks)
-    # The hint is about the first user in the reason that has a remedy.
+    # The hint is about the space that is in use now: a service whose files were cleared has none to give back.
     remedies = {use.user: use.remedy for use in sorted(uses, key=lambda use: use.size) if use.remedy}
-    hint = next((remedies[user] for user, _ in largest if user in remedies), _PREVENTION)
+    hint = next((remedies[user] for user, _ in find_largest(sizes) if user in remedies), _PREVENTION)
     yield HostFinding(
         check="disk",
         what=what,

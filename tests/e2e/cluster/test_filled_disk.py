@@ -95,8 +95,9 @@ def test_a_manager_that_waits_for_its_disk_can_prune(host):
     until(lambda: host.docker.run("node", "ls").code == 0, what="the manager")
 
 
-def test_the_restart_in_the_hint_frees_the_disk_and_succeeds(host):
-    host.create("fill", "sleep 1d", "--mode=global", "--update-monitor=1s")
+@pytest.mark.parametrize("placement", ["--mode=global", "--constraint=node.role==manager"])
+def test_the_restart_in_the_hint_frees_the_disk_and_succeeds(host, placement):
+    host.create("fill", "sleep 1d", placement, "--update-monitor=1s", "--stop-grace-period=10s")
     container = host.wait_for_task("fill", "running")["ContainerStatus"]["ContainerID"]
     host.docker.run("exec", container, "sh", "-c", "cat /dev/zero >/tmp/big")
     problem = host.wait_for_problem("disk", "is 100% full", why="the largest users are fill (")

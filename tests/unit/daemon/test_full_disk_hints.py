@@ -45,5 +45,11 @@ def test_the_hint_frees_what_the_reason_names_first(uses, user, advice):
     assert advice in finding.hint
 
 
+def test_the_hint_is_not_about_a_service_whose_files_were_cleared():
+    uses = [fulldisk.DiskUse("job", 1, "restart job"), fulldisk.DiskUse("web", 500, "restart web")]
+    (finding,) = fulldisk.check_disk(uses, {"job": 510})
+    assert finding.hint == "restart web"
+
+
 def test_a_disk_with_room_has_no_finding():
     assert list(fulldisk.check_disk([], {})) == []
