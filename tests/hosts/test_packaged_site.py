@@ -139,7 +139,6 @@ def test_the_leader_rolls_back_the_broken_version_of_a_cancelled_job(site):
 
 
 def test_the_web_ui_of_a_host_deploys_rolls_back_and_removes(site):
-    site.shell("a", "apt-get install -y --no-install-recommends docker-compose")
     site.machines["a"].write("/etc/shoal/daemon.json", '{"ui": "127.0.0.1:9400"}')
     site.shell("a", "systemctl restart shoald")
     until(lambda: site.machines["a"].ask("docker", "node", "ls").returncode == 0, what="the manager")

@@ -110,13 +110,18 @@ if grep -qs Y /sys/module/apparmor/parameters/enabled; then set -- "$@" apparmor
 add "$@" haproxy rsync bubblewrap restic openssh-client wireguard-tools
 rm -f {_FILE}
 """
+# The host's web UI needs Compose 2 or later for `shoal deploy`. Debian 12 has none.
 _DOCKER_CLI: Final = f"""{_APT}
 dpkg --configure -a || true
 update || true
-if [ -n "$(candidate docker-cli)" ]; then add docker-cli; else
+if [ -n "$(candidate docker-cli)" ]; then cli=docker-cli; else
     systemctl cat docker.service || systemctl mask docker.service docker.socket
-    add docker.io
+    cli=docker.io
 fi
+for compose in docker-compose-v2 docker-compose; do
+    case $(candidate $compose) in "" | 1.*) ;; *) cli="$cli $compose"; break ;; esac
+done
+add $cli
 """
 
 
