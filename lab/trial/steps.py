@@ -27,6 +27,7 @@ STAND_INS = {
     "shoal node add root@m2.example.com": f'{_ADD} "$HOST2"',
     "shoal node add root@m3.example.com": f'{_ADD} "$HOST3"',
     "mkdir shop && cd shop\n": "",
+    "--replace": "--replace --yes",
     "shop_db": f"{STACK}_db",
     "http://m1.example.com:8080": '--noproxy "*" --max-time 20 "http://$WEB1:8080"',
     "shoal http set --acme-directory https://acme-v02.api.letsencrypt.org/directory --accept-terms\n": "",

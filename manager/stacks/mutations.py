@@ -240,7 +240,8 @@ def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRe
     if repeated.warnings is not None:
         kept = replace(kept, warnings=repeated.warnings)
         kept = replace(kept, origin=replace(kept.origin, writable_copies=repeated.origin.writable_copies))
-    if repeated.origin.committed_files and repeated.commit == kept.commit:
+    # Release 0.9.0 has recorded no files. Uncommitted changes may have added what no file has.
+    if not kept.origin.committed_files and kept.commit and not kept.commit.endswith("+"):
         kept = replace(kept, origin=replace(kept.origin, committed_files=repeated.origin.committed_files))
     if repeated.variables is not None:
         kept = replace(kept, variables=repeated.variables)

@@ -366,7 +366,7 @@ def test_restores_give_all_members_the_rows_of_the_backup(cluster):
     # The snapshot now has outdated passwords.
     _, change_admin_password = read_commands(GUIDE, "Change settings and passwords")
     owner.run(f"openssl rand -hex 20 >app_password.txt\n{change_admin_password}")
-    owner.run(restore)
+    owner.run(restore.replace("--replace", "--replace --yes"))
     assert_restored()
 
     owner.run("shoal site backup")

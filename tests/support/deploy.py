@@ -1,4 +1,4 @@
-"""Runs `shoal deploy` and `shoald run` as a user does, in a project's directory."""
+"""Runs `shoal deploy` and `shoal run` as a user does, in a project's directory."""
 
 from __future__ import annotations
 

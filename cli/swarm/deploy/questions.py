@@ -77,35 +77,36 @@ def _has_all_of(revision: RevisionView, present: Mapping[str, ServiceSpec]) -> b
 
 def _list_opened_ports(before: ServiceSpec, after: ServiceSpec) -> list[str]:
     """The ports on a loopback address that stop being private. On the host's network, the program chooses that."""
-    private = [port for port, is_private in _map_ports(before).items() if is_private and not uses_host_network(before)]
-    now = _map_ports(after)
-    opened = [port for port in private if uses_host_network(after) or now.get(port) is False]
-    return [f"{port} of {after.name}" for port in opened]
+    if uses_host_network(before):
+        return []
+    private = _find_target_ports(before, is_loopback=True) - _find_target_ports(before, is_loopback=False)
+    opened = private if uses_host_network(after) else private & _find_target_ports(after, is_loopback=False)
+    return [f"{port} of {after.name}" for port in sorted(opened)]
 
 
-def _map_ports(spec: ServiceSpec) -> dict[str, bool]:
-    """By published port, whether only the node itself can connect."""
+def _find_target_ports(spec: ServiceSpec, *, is_loopback: bool) -> set[str]:
+    """The program's own ports, because another published number exposes the same program."""
     addresses = publishing.values_by_port(spec.labels)
     return {
-        name_port(port.published_port, port.protocol): publishing.is_loopback(
-            addresses.get(port.published_port, "0.0.0.0")
-        )
+        name_port(port.target_port, port.protocol)
         for port in (spec.endpoint_spec.ports if spec.endpoint_spec is not None else [])
+        if publishing.is_loopback(addresses.get(port.published_port, "0.0.0.0")) == is_loopback
     }
 
 
 def _list_swapped_secrets(revisions: Sequence[RevisionView], before: ServiceSpec, after: ServiceSpec) -> list[str]:
     """The secrets that no deployment has given the service, and in whose place an earlier one would return. That one
     may have been revoked."""
-    deployed = {
-        secret.secret_name
-        for revision in revisions
-        if revision.result is not Result.FOUND and before.name in revision.planned
-        for spec in revision.services
-        if spec.name == before.name
-        for secret in spec.task_template.container_spec.secrets
-    }
-    present, planned = (
-        {secret.secret_name for secret in spec.task_template.container_spec.secrets} for spec in (before, after)
-    )
-    return sorted(present - deployed - planned) if (planned - present) & deployed else []
+    known: set[str] = set()
+    deployed: set[str] = set()
+    for revision in revisions:
+        names = {name for spec in revision.services if spec.name == before.name for name in _secret_names(spec)}
+        known |= names
+        if revision.result is not Result.FOUND and before.name in revision.planned:
+            deployed |= names
+    present, planned = _secret_names(before), _secret_names(after)
+    return sorted(present - deployed - planned) if (planned - present) & known else []
+
+
+def _secret_names(spec: ServiceSpec) -> set[str]:
+    return {secret.secret_name for secret in spec.task_template.container_spec.secrets}

@@ -1,4 +1,4 @@
-"""`shoal deploy` and `shoald run` on two nodes."""
+"""`shoal deploy` and `shoal run` on two nodes."""
 
 from __future__ import annotations
 

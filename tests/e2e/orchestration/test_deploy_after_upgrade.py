@@ -108,7 +108,9 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         output = project.deploy("s")
         if release == V0_2_0:  # its services get today's defaults, with one restart
             assert "label shoal.volumes: none -> stay" in output
-            assert "s_worker" in output
+            worker = api.ok("GET", "/services/s_worker")["Spec"]
+            assert worker["Labels"]["shoal.volumes"] == "stay"
+            assert [mount["Target"] for mount in worker["TaskTemplate"]["ContainerSpec"]["Mounts"]] == ["/cache"]
             assert volumes <= list_mounted_volumes(lab)
             before = state(api)
             output = project.deploy("s")

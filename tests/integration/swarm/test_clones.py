@@ -66,6 +66,9 @@ def follow(clone, directory, *words, depth=0):
         status, output = run(clone, directory, *words)
         if not status:
             return output
+        if "pass --yes" in output:
+            words = (*words, "--yes")
+            continue
         advice = ADVICE.search(output)
         assert advice is not None, output
         assert depth < 2, output

@@ -1,4 +1,4 @@
-"""`shoal deploy` and `shoald run` with the real Compose and buildx, on a swarm of one node."""
+"""`shoal deploy` and `shoal run` with the real Compose and buildx, on a swarm of one node."""
 
 from __future__ import annotations
 

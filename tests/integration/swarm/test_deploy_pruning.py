@@ -32,7 +32,7 @@ def test_a_login_service_is_removed_last(api, project):
     project.deploy("s")
     project.write({"compose.yaml": SITE.replace("sleep 1d", "sleep 2d")})
     assert "s_auth: is not removed yet" in project.deploy("s", "--prune", "--detach", "--dry-run")
-    printed = project.deploy("s", "--prune")
+    printed = project.deploy("s", "--prune", "--yes")
     assert printed.index("update service s_app") < printed.index("remove service s_auth")
     assert names(api) == ["s_app"]
 
@@ -43,7 +43,7 @@ def test_a_login_service_stays_while_a_canary_waits(api, project):
     project.deploy("s")
     project.write({"compose.yaml": site.replace("sleep 1d", "sleep 2d")})
     for _ in range(2):
-        assert "s_auth: is not removed yet" in project.deploy("s", "--prune")
+        assert "s_auth: is not removed yet" in project.deploy("s", "--prune", "--yes")
     assert names(api) == ["s_app", "s_auth"]
     status, warning = project.docker.run_with_stderr("service", "scale", "--detach", "s_app=2")
     assert status == 0
@@ -53,7 +53,7 @@ def test_a_login_service_stays_while_a_canary_waits(api, project):
         lambda: api.ok("GET", "/services/s_app")["UpdateStatus"]["State"] == "completed",
         what="the update's end",
     )
-    project.deploy("s", "--prune")
+    project.deploy("s", "--prune", "--yes")
     assert names(api) == ["s_app"]
 
 

@@ -280,7 +280,7 @@ def test_a_shoal_label_under_labels_replaces_no_task(api: Api, project: Project)
     assert status == 1
     assert "also pass --container-label-rm" in error
     project.write({"compose.yaml": site.replace("sleep 1d", "sleep 2d")})
-    project.deploy("s")
+    project.deploy("s", "--yes")
     assert labels() == (None, None)
 
 
@@ -320,8 +320,8 @@ def test_the_plan_names_the_late_health_check_of_an_image_and_a_protection_that_
     project.write({"compose.yaml": compose, "Dockerfile": dockerfile})
     assert "no connections for 60 s" in project.deploy("shop")
     project.docker("service", "update", "--detach", "--label-add", "shoal.http.allow=10.0.0.0/8", "shop_app")
-    project.deploy("shop")
+    project.deploy("shop", "--yes")
     project.docker("service", "update", "--detach", "--label-add", "shoal.http.allow=10.0.0.0/8", "shop_app")
-    second = project.deploy("shop")
+    second = project.deploy("shop", "--yes")
     assert "no connections" not in second
     assert "shop.test loses its present allow protection" in second

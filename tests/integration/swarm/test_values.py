@@ -371,7 +371,7 @@ def test_staging_is_promoted_exactly_and_a_plan_names_the_commits_that_it_takes_
     ann.git("fetch", "-q", str(bob.directory))
     assert f"commit {second} Show page 2 will no longer be deployed" in ann.deploy("--dry-run")
     assert "no longer be deployed" not in bob.deploy("--dry-run")
-    ann.deploy("shop", "cache")
+    ann.deploy("shop", "cache", "--yes")
     assert f"commit {second} Show page 2 will" in ann.deploy("--dry-run"), "web still has that commit"
     ann.docker("service", "update", "-d", "--label-add=hot=fix", "shop_cache")
     ann.env("set", "STAGE=live")

@@ -61,7 +61,8 @@ def name_anonymous_volumes(
     service.risks = trial.risks
     has_new_mounts = any(mount not in mounts_of(service.spec) for mount in mounts_of(trial.spec))
     has_same_policy = service.spec.labels.get(VOLUMES) == current.spec.labels.get(VOLUMES)
-    if has_new_mounts and has_same_policy and not _replaces_tasks(service, current.spec):
+    is_placed = VOLUMES in current.spec.labels or service.spec.mode.on_each_node
+    if has_new_mounts and has_same_policy and is_placed and not _replaces_tasks(service, current.spec):
         # The deployment that next replaces its task keeps those volumes.
         return [note for note in notes if anonymous.UNREAD in note]
     service.spec, service.plan_lines = trial.spec, trial.plan_lines

@@ -25,19 +25,19 @@ SERVED = Address(name="https://shop.test", service="shop_web", host="shop.test",
 LISTS = ("lost_files", "restricted_files", "lost_safeguards", "lost_commits", "newer_commits")
 
 
-def web(labels=None, *, secret="", address="", network=""):
+def web(labels=None, *, secret="", address="", network="", port=8080):
     secrets = [SecretReference(secret_name=secret)] if secret else []
     networks = [NetworkAttachmentConfig(target=network)] if network else []
-    ports = [PortConfig(protocol="tcp", target_port=80, published_port=8080)] if address else []
+    ports = [PortConfig(protocol="tcp", target_port=80, published_port=port)] if address else []
     return ServiceSpec(
         name="shop_web",
-        labels=(labels or {}) | ({f"{publishing.PREFIX}8080": address} if address else {}),
+        labels=(labels or {}) | ({f"{publishing.PREFIX}{port}": address} if address else {}),
         task_template=TaskSpec(container_spec=ContainerSpec(image="busybox", secrets=secrets), networks=networks),
         endpoint_spec=EndpointSpec(ports=ports),
     )
 
 
-def list_losses(present, planned, *, deployed=None, working=(SERVED,), pruned=False, **facts):
+def list_losses(present, planned, *, deployed=None, working=(SERVED,), pruned=False, was_planned=True, **facts):
     """`deployed`: the spec of the last revision, if a command has changed the service since."""
     changed, removed = ([], ["shop_web"]) if pruned else ([planned], [])
     defaults = {name: [] for name in LISTS} | {"rollback_to": 0, "has_later_files": False}
@@ -53,7 +53,7 @@ def list_losses(present, planned, *, deployed=None, working=(SERVED,), pruned=Fa
         removed_names=removed,
     )
     revision = RevisionView(
-        number=1, time="", result=Result.SUCCEEDED, services=[deployed or present], planned=["shop_web"]
+        number=1, time="", result=Result.SUCCEEDED, services=[deployed or present], planned=["shop_web"] * was_planned
     )
     history = StackHistory(revisions=[revision], present=[present])
     return " ".join(questions.list_losses(planner, changes, history, working))
@@ -69,9 +69,11 @@ def list_losses(present, planned, *, deployed=None, working=(SERVED,), pruned=Fa
         (web(), web(), {"lost_commits": ["a", "b"]}, "takes away 2 commits"),
         (web(), web(), {"lost_files": ["auth.conf"], "has_later_files": True}, "auth.conf, which this clone lacks"),
         (web(secret="new"), web(secret="old"), {"deployed": web(secret="old")}, "the secret new, which docker"),
-        (web(address="127.0.0.1"), web(address="0.0.0.0"), {"has_later_files": True}, "opens port 8080/tcp"),
-        (web(address="127.0.0.1"), web(network="host"), {}, "opens port 8080/tcp"),
-        (web(address="127.0.0.1"), web(address="0.0.0.0"), {"rollback_to": 1}, "opens port 8080/tcp"),
+        (web(address="127.0.0.1"), web(address="0.0.0.0"), {"has_later_files": True}, "opens port 80/tcp"),
+        (web(secret="new"), web(secret="old"), {"deployed": web(secret="old"), "was_planned": False}, "the secret new"),
+        (web(address="127.0.0.1"), web(address="0.0.0.0", port=9090), {}, "opens port 80/tcp"),
+        (web(address="127.0.0.1"), web(network="host"), {}, "opens port 80/tcp"),
+        (web(address="127.0.0.1"), web(address="0.0.0.0"), {"rollback_to": 1}, "opens port 80/tcp"),
         (web(), web(), {"rollback_to": 1, "lost_safeguards": ["the backup schedule of db"]}, "the backup schedule"),
     ],
 )
@@ -89,6 +91,7 @@ def test_it_needs_confirmation(present, planned, facts, expected):
         pytest.param(web(ALLOW), None, {"pruned": True}, id="--prune"),
         pytest.param(web(ROUTE), web(), {"rollback_to": 1}, id="a rollback to before a route"),
         pytest.param(web(secret="old"), web(secret="new"), {}, id="a rotation by the file"),
+        pytest.param(web(secret="old"), web(secret="new"), {"was_planned": False}, id="a rotation after a long time"),
         pytest.param(web(secret="new"), web(secret="newer"), {"deployed": web(secret="old")}, id="a further rotation"),
         pytest.param(web(secret="new"), web(secret="new"), {"deployed": web(secret="old")}, id="the file follows"),
         pytest.param(web(address="0.0.0.0"), web(address="127.0.0.1"), {}, id="a port becomes private"),
