@@ -270,11 +270,17 @@ async def test_health_checks_share_one_process(bench: Bench) -> None:
     async with asyncio.timeout(DEADLINE_S):
         while len(await bench.runtime.pids(cid)) > 1:
             await asyncio.sleep(0.01)
-    for script in ("sleep 70 | cat; true", "setsid sleep 70 & sh -c 'sleep 70; true' || exit 1"):
+    for script in (
+        "sleep 70 || touch /dev/shm/ran",
+        "sleep 70 | { cat; touch /dev/shm/ran; }",
+        "setsid sh -c 'sleep 70; touch /dev/shm/ran' & sh -c 'sleep 70 || touch /dev/shm/ran' || touch /dev/shm/ran",
+    ):
         assert await check("sh", "-c", script, timeout_s=0.5) == (None, b"")
         async with asyncio.timeout(DEADLINE_S / 4):  # less than they sleep
-            while (await check("sh", "-c", "set -- /proc/[0-9]*; echo $#"))[1] != b"2\n":  # zombies count too
+            while len(await bench.runtime.pids(cid)) > 1:
                 await asyncio.sleep(0.05)
+        assert await check("ls", "/dev/shm") == (0, b""), script
+    assert await check("sh", "-c", "false || touch /dev/shm/ran; ls /dev/shm") == (0, b"ran\n")
     assert await check("sh", "-c", "sleep 70 & echo left") == (0, b"left\n"), "its child keeps the pipe open"
 
     (runner,) = [pid for pid in children(bench.runtime._zygote.pid) if not children(pid)]

@@ -163,7 +163,7 @@ class CheckRunner:
     def _respond(self, check: _Check, error: str = "") -> None:
         if check in self._open:
             self._open.remove(check)
-            # A shell reports each killed child. SIGPIPE would end it before it has reaped the others.
+            # SIGPIPE would end a command before its shell is stopped, and the shell would go on to the next one.
             if check not in self._ending:
                 self._close_pipe(check)
             self._send({"id": check.request["id"], "code": check.code, "output": check.output.hex(), "error": error})
