@@ -57,3 +57,14 @@ def test_no_container_gets_the_fixed_addresses_of_a_stopped_one(api):
     other, static = start(api, create(api, "other")), start(api, "static")
     assert (other["IPAddress"], other["GlobalIPv6Address"]) == ("172.30.0.3", "fd00:30::3")
     assert (static["IPAddress"], static["GlobalIPv6Address"]) == ("172.30.0.2", "fd00:30::2")
+
+
+@pytest.mark.parametrize("place", ["endpoint", "container"])
+def test_no_container_gets_the_mac_address_of_a_stopped_one(api, place):
+    mac = "02:42:ac:1e:00:09"
+    if place == "endpoint":
+        create(api, "web", MacAddress=mac)
+    else:
+        api.at("1.43").create("web", host={"NetworkMode": "own"}, MacAddress=mac)
+    db = start(api, create(api, "db", IPAMConfig={"IPv4Address": "172.30.0.9"}))
+    assert db["MacAddress"] != start(api, "web")["MacAddress"] == mac

@@ -209,9 +209,24 @@ def test_no_two_endpoints_of_a_network_have_one_mac_address(catalog: NetworkStor
     assert start(catalog, "one", one=fixed).endpoints[0].mac == wish.mac_address, "it follows from a fixed address"
 
 
+@pytest.mark.parametrize("order", [("web", "db"), ("db", "web")])
+def test_a_stored_mac_address_waits_for_its_container(catalog: NetworkStore, order) -> None:
+    stored = {
+        "web": EndpointSettings(mac_address="02-42-0A-01-00-09"),
+        "db": EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.1.0.9")),
+    }
+    catalog.fixed_addresses = lambda: [("one", settings) for settings in stored.values()]
+    started = {name: start(catalog, "one", one=stored[name]).endpoints[0] for name in order}
+    assert started["db"].mac != started["web"].mac == "02:42:0a:01:00:09"
+    addresses.release(started.values(), catalog)
+    catalog.fixed_addresses = lambda: [("two", stored["web"]), ("one", stored["db"])]
+    assert start(catalog, "one", one=stored["db"]).endpoints[0].mac == "02:42:0a:01:00:09"
+
+
 def test_a_fixed_address_waits_for_its_container(catalog: NetworkStore) -> None:
     ipam = EndpointIPAMConfig(ipv4_address="10.1.0.3")
-    fixed = [("one", ipam), ("gone", EndpointIPAMConfig(ipv4_address="10.1.0.4"))]
+    elsewhere = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.1.0.4"))
+    fixed = [("one", EndpointSettings(ipam_config=ipam)), ("gone", elsewhere)]
     catalog.fixed_addresses = lambda: fixed
     assert [start(catalog, "one").endpoints[0].address for _ in range(3)] == ["10.1.0.2", "10.1.0.4", "10.1.0.5"]
     owner = start(catalog, "one", one=EndpointSettings(ipam_config=ipam))

@@ -10,12 +10,15 @@ import logging
 from collections import Counter
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from api.errors import Internal
-from api.types.endpoint import EndpointIPAMConfig
+from api.types.endpoint import EndpointSettings
 from worker.engine.containers.assets.staticfiles import StaticFiles
 from worker.engine.containers.config.hostconfig import check_cgroup_parent
 from worker.engine.containers.config.signals import parse_signal
 from worker.engine.containers.deps import Deps
+from worker.engine.containers.endpoints import networks_of
 from worker.engine.containers.inspect.changes import Changes
 from worker.engine.containers.inspect.details import Inspector
 from worker.engine.containers.inspect.listing import Lister
@@ -168,13 +171,14 @@ class Containers:
         """See `ImageStore.named_by_containers`."""
         return [(record.config.image, record.image_id) for record in self.records()]
 
-    def fixed_addresses(self) -> list[tuple[str, EndpointIPAMConfig]]:
-        """See `NetworkStore.fixed_addresses`."""
+    def fixed_addresses(self) -> list[tuple[str, EndpointSettings]]:
+        """See `NetworkStore.fixed_addresses`. A container's own MAC address is for its first network, which changes
+        when it leaves one, so it counts on all of them."""
         return [
-            (network, settings.ipam_config)
+            (network, replace(settings, mac_address=mac))
             for record in self.records()
-            for network, settings in record.endpoints.items()
-            if settings.ipam_config is not None
+            for network, settings in networks_of(record, None).items()
+            if (mac := settings.mac_address or record.config.mac_address) or settings.ipam_config is not None
         ]
 
     def running_records(self) -> list[ContainerRecord]:

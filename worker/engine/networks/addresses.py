@@ -162,15 +162,28 @@ def allocate(
         raise
 
 
+def _find_stored_requests(record: NetworkRecord, catalog: NetworkStore) -> Iterator[EndpointSettings]:
+    """A stopped container needs its addresses again, and after a reboot the containers start in any order."""
+    for ref, settings in catalog.fixed_addresses():
+        if (network := catalog.find(ref)) is not None and network.id == record.id:
+            yield settings
+
+
 def _find_fixed_addresses(record: NetworkRecord, catalog: NetworkStore) -> set[IPv4Address | IPv6Address]:
-    """A stopped container needs its address again, and after a reboot the containers start in any order."""
     fixed: set[IPv4Address | IPv6Address] = set()
-    for ref, ipam in catalog.fixed_addresses():
-        texts = [text for text in (ipam.ipv4_address, ipam.ipv6_address) if text]
-        if texts and (network := catalog.find(ref)) is not None and network.id == record.id:
-            for text in texts:
-                with contextlib.suppress(ValueError):  # the container's start reports it
-                    fixed.add(ip_address(text.partition("/")[0]))
+    for settings in _find_stored_requests(record, catalog):
+        ipam = settings.ipam_config or EndpointIPAMConfig()
+        for text in filter(None, (ipam.ipv4_address, ipam.ipv6_address)):
+            with contextlib.suppress(ValueError):  # the container's start reports it
+                fixed.add(ip_address(text.partition("/")[0]))
+    return fixed
+
+
+def _find_fixed_macs(record: NetworkRecord, catalog: NetworkStore) -> set[str]:
+    fixed = set()
+    for settings in _find_stored_requests(record, catalog):
+        with contextlib.suppress(InvalidArgument):  # it asks for none, or its start reports it
+            fixed.add(check_mac(settings.mac_address))
     return fixed
 
 
@@ -181,14 +194,15 @@ def check_mac_is_free(record: NetworkRecord, mac: str, catalog: NetworkStore) ->
 
 
 def choose_mac(record: NetworkRecord, address: IPv4Address | None, catalog: NetworkStore, *, is_fixed: bool) -> str:
-    """A free MAC address for an endpoint with this IP address.
+    """A MAC address for an endpoint with this IP address, which no other container has or asks for.
 
     Tools recreate a container with the MAC address that `inspect` shows. So it is random: one that follows from the IP
     address would return with that address's next owner. A fixed IP address has no next owner, and `inspect` does not
     show the gateway network. There the MAC address follows from the IP address, and stays the same at each start.
     """
     mac = mac_of(address) if address is not None and (is_fixed or record.name == GATEWAY_NETWORK) else ""
-    while not mac or (record.id, mac) in catalog.macs:
+    fixed = _find_fixed_macs(record, catalog)
+    while not mac or mac in fixed or (record.id, mac) in catalog.macs:
         mac = mac_of(IPv4Address(secrets.randbits(32)))
     return mac
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from api.errors import Conflict, Forbidden, NotFound, Unavailable
 from api.rules import nodenetworks
 from api.types.dataplane import OverlayChange
-from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
+from api.types.endpoint import EndpointSettings
 from api.types.readiness import ClosedPort, Listener, PageRequest
 from api.types.swarm import NetworkSpec
 from api.types.usage import NetworkUsage
@@ -328,7 +328,7 @@ class NetworkController:
         """The settings of the default bridge that cannot change while containers use it."""
         return self._predefined.pending
 
-    def reserve_addresses(self, fixed: Callable[[], Iterable[tuple[str, EndpointIPAMConfig]]]) -> None:
+    def reserve_addresses(self, fixed: Callable[[], Iterable[tuple[str, EndpointSettings]]]) -> None:
         """See `NetworkStore.fixed_addresses`. No other container gets one of them by chance."""
         self._catalog.fixed_addresses = fixed
 

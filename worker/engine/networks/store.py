@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotSupported, ShoalError
 from api.rules.ipam import AddressPools, Subnet, make_subnet, make_subnet6, parse_address, parse_address6
 from api.rules.networkcheck import NEED_IPV4, check_name
-from api.types.endpoint import EndpointIPAMConfig
+from api.types.endpoint import EndpointSettings
 from api.types.network import IPAM, OPTION_MTU, ConfigReference, IPAMConfig, Network, NetworkContainer, NetworkCreate
 from base.clock import rfc3339nano
 from base.ids import short_id, with_prefix
@@ -36,8 +36,8 @@ class NetworkStore:
         """Only networks with IPv6."""
         self.macs: set[tuple[str, str]] = set()
         """(network id, MAC address) of the endpoints on local networks."""
-        self.fixed_addresses: Callable[[], Iterable[tuple[str, EndpointIPAMConfig]]] = tuple
-        """Returns the addresses that containers ask for, also stopped ones, each with its reference to a network."""
+        self.fixed_addresses: Callable[[], Iterable[tuple[str, EndpointSettings]]] = tuple
+        """Returns the IP and MAC addresses that containers ask for, also stopped ones, by reference to a network."""
         self.edition = 0
         """Counts the changes."""
 
