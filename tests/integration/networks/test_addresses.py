@@ -68,3 +68,23 @@ def test_no_container_gets_the_mac_address_of_a_stopped_one(api, place):
         api.at("1.43").create("web", host={"NetworkMode": "own"}, MacAddress=mac)
     db = start(api, create(api, "db", IPAMConfig={"IPv4Address": "172.30.0.9"}))
     assert db["MacAddress"] != start(api, "web")["MacAddress"] == mac
+
+
+def test_addresses_stay_taken_after_a_restart_of_the_daemon(tmp_path):
+    mac, flags = "02:42:ac:1e:00:09", ("--data-root", str(tmp_path / "data"))
+    with running(*flags) as daemon:
+        daemon.ok("POST", "/networks/create", NETWORK)
+        api = daemon.at("1.44")
+        create(api, "static", IPAMConfig={"IPv4Address": "172.30.0.2"})
+        create(api, "twin", MacAddress=mac)
+        start(api, create(api, "web", MacAddress=mac))
+        api.ok("POST", "/containers/web/update", {"RestartPolicy": {"Name": "always"}})
+    with running(*flags) as daemon:
+        api = daemon.at("1.44")
+        try:
+            until(lambda: api.inspect("web")["State"]["Running"], what="the restart")
+            assert b"is already in use on network own" in api("POST", "/containers/twin/start").body
+            assert start(api, create(api, "other"))["IPAddress"] != "172.30.0.2"
+            assert start(api, "static")["IPAddress"] == "172.30.0.2"
+        finally:
+            api.clear()
