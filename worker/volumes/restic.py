@@ -50,10 +50,12 @@ OPEN_S = 120.0
 REFUSALS_MAX = 2
 """From 0.18 on, restic also retries a wrong key or a missing bucket for 15 minutes. Earlier releases exit at once."""
 _RETRY = re.compile(r"returned error, retrying after \S+: (.*)")
-_PASSING = re.compile(
-    r'\b(?:Get|Head|Put|Post) "(?!.*x509)|\b50[0234]\b|try again|request rate|unavailable', re.IGNORECASE
+_REFUSAL = re.compile(
+    r"access key|signature (?:we calculated|does not match)|invalid signature|(?:provided|security) token"
+    r"|access denied|401 unauthorized|403 forbidden|bucket (?:does not exist|not found)|x509: ",
+    re.IGNORECASE,
 )
-"""The server was not reached, or is busy. Servers have their own words for a refusal, so all else counts as one."""
+"""The reasons that no retry changes. Any other may pass, so restic goes on until `OPEN_S`."""
 _DIGEST = "sha256."
 _ORIGIN = "origin."
 _LOCKED = "repository is already locked"
@@ -189,7 +191,7 @@ class Restic:
 
         def listen(line: str) -> None:
             said.append(line)
-            if (retry := _RETRY.search(line)) and not _PASSING.search(retry[1]):
+            if (retry := _RETRY.search(line)) and _REFUSAL.search(retry[1]):
                 refusals.append(retry[1])
                 if len(refusals) >= REFUSALS_MAX and not limit.expired():
                     limit.reschedule(0)

@@ -32,11 +32,14 @@ def release(request, monkeypatch):
 
 @pytest.fixture
 async def refusing(tmp_path):
-    """Makes a repository whose server gives one response to all requests."""
+    """Makes a repository whose server gives the responses in turn, and then repeats the last one."""
     runners = []
 
-    async def start(status, code, message):
+    async def start(*responses):
+        pending = list(responses)
+
         async def respond(request):
+            status, code, message = pending.pop(0) if pending else responses[-1]
             body = f"<Error><Code>{code}</Code><Message>{message}</Message></Error>"
             return web.Response(status=status, text=body, content_type="application/xml")
 
@@ -52,18 +55,35 @@ async def refusing(tmp_path):
 
 @pytest.mark.parametrize("refusal", [UNKNOWN_KEY, WRONG_SIGNATURE], ids=["key", "signature"])
 async def test_a_wrong_key_is_named(refusing, refusal):
-    repository = await refusing(*refusal)
+    repository = await refusing(refusal)
     for attempt in (repository.open, repository.create):
         with pytest.raises(Upstream, match=f"^failed to open backup repository .*{refusal[2]}"):
             await attempt()
 
 
 async def test_a_missing_bucket_counts_as_a_missing_repository(refusing):
-    assert await (await refusing(*NO_BUCKET)).find() is None
+    assert await (await refusing(NO_BUCKET)).find() is None
+
+
+@pytest.mark.parametrize("release", ["trixie"], indirect=True)
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "read: connection reset by peer",
+        "unexpected EOF",
+        "429 Too Many Requests",
+        "Your socket connection to the server was not read from or written to within the timeout period.",
+    ],
+    ids=["reset", "eof", "rate", "timeout"],
+)
+async def test_a_passing_error_is_no_refusal(refusing, reason):
+    # With this status and code, the S3 library does not retry by itself, so restic reports each response.
+    passing = [(400, "Passing", reason)] * restic.REFUSALS_MAX
+    assert await (await refusing(*passing, NO_BUCKET)).find() is None
 
 
 async def test_a_restic_that_is_ended_is_quoted(refusing, monkeypatch):
     """Other commands than those that open a repository are left to retry."""
     monkeypatch.setattr(watchdog, "STALL_S", 10.0)
     with pytest.raises(Upstream, match=UNKNOWN_KEY[2]):
-        await (await refusing(*UNKNOWN_KEY)).snapshots()
+        await (await refusing(UNKNOWN_KEY)).snapshots()
