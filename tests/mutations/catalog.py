@@ -75,8 +75,8 @@ MUTATIONS = (
     Mutation(
         name="move-is-not-flushed",
         file="worker/volumes/jobs.py",
-        old="await repeat_after_outage(partial(replica.run_pass, Mode.FINAL))\n        await replica.flush()",
-        new="await repeat_after_outage(partial(replica.run_pass, Mode.FINAL))",
+        old="await repeat_after_outage(replica, partial(replica.run_pass, Mode.FINAL))\n        await replica.flush()",
+        new="await repeat_after_outage(replica, partial(replica.run_pass, Mode.FINAL))",
         loses="the files of the last pass, if the target loses power",
         test="tests/simulation/system/test_power_loss.py::test_a_power_loss_costs_no_rows[move-copy.installed]",
         fails_with="starts on empty volume",

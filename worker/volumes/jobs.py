@@ -151,7 +151,7 @@ class Jobs:
                     await asyncio.wait((live, due), return_when=asyncio.FIRST_COMPLETED)
                     if not due.done():
                         await live
-            await repeat_after_outage(partial(replica.run_pass, Mode.FINAL))
+            await repeat_after_outage(replica, partial(replica.run_pass, Mode.FINAL))
         await replica.flush()
         await self._copies.mark_complete(
             order.id, Complete(side="a", volumes=replica.volumes, repaired=replica.repaired)
@@ -161,14 +161,14 @@ class Jobs:
         for path in order.binds:
             if not is_dockerd_path(path) and not await pathcalls.run(path, partial(os.path.lexists, path)):
                 raise NotFound(f"node {socket.gethostname()} lacks {path}, which the service mounts")
-        await repeat_after_outage(replica.describe)
+        await repeat_after_outage(replica, replica.describe)
         for task in order.images:
             with suppress(ShoalError, TimeoutError):  # the task reports what it cannot get
                 async with asyncio.timeout(PULL_S):
                     await self._pull(task)
         while True:
-            await repeat_after_outage(replica.converge)
-            await repeat_after_outage(replica.describe)  # the disk may have filled up meanwhile
+            await repeat_after_outage(replica, replica.converge)
+            await repeat_after_outage(replica, replica.describe)  # the disk may have filled up meanwhile
             self._copies.require_free_names(order.volumes, order.generation)
             await self._report(VolumeReport(id=order.id, ready=True, progress=replica.progress))
             await asyncio.sleep(REFRESH_S)

@@ -7,6 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from worker.peers.stream import NoConnection
+from worker.volumes.replica import Replica
 
 log = logging.getLogger(__name__)
 
@@ -18,19 +19,18 @@ OUTAGES_MAX = 3
 """A connection that always breaks before a large file has passed would otherwise keep the move going for ever."""
 
 
-async def repeat_after_outage(step: Callable[[], Awaitable[object]]) -> None:
-    """`step` must be able to go on from where it failed. Raises its other errors at once, and NoConnection if the
-    source stays out of reach."""
+async def repeat_after_outage(replica: Replica, step: Callable[[], Awaitable[object]]) -> None:
+    """`step` of `replica` must be able to go on from where it failed. Raises its other errors at once, and
+    NoConnection if the source stays out of reach."""
     clock = asyncio.get_running_loop().time
     outages, deadline = 0, 0.0
     while True:
-        began = clock()
+        connections = replica.connections
         try:
             await step()
             return
         except NoConnection as error:
-            # Attempts to connect fail sooner, so a step that took this long had a connection again.
-            if not outages or clock() - began > OUTAGE_S:
+            if not outages or replica.connections > connections:  # a connection has ended the last outage
                 outages, deadline = outages + 1, clock() + OUTAGE_S
                 log.warning("a copy has lost its source, and tries again error=%s", error.message)
             if outages > OUTAGES_MAX or clock() > deadline:

@@ -19,8 +19,8 @@ import os
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
@@ -59,7 +59,7 @@ class Replica:
     def __init__(self, directory: Path, order_id: str, connect: Connect, owner: tuple[int, int]) -> None:
         self.directory = directory
         self._order_id = order_id
-        self._connect = connect
+        self._open_stream = connect
         self._owner = owner
         self._indexes: dict[str, Index] = {}
         self._indexed = False
@@ -77,6 +77,8 @@ class Replica:
         """The last pass ended with equal checksums."""
         self.repaired = ""
         """Describes the last difference that a check found and a pass corrected."""
+        self.connections = 0
+        """How often the source was reached."""
 
     @property
     def progress(self) -> Progress:
@@ -97,6 +99,12 @@ class Replica:
         shared = sum(volume.size for volume in manifest.volumes if volume.name in self.originals)
         filesystems.require_space(self.directory, self._total - shared - self._copied)
         return manifest.volumes
+
+    @asynccontextmanager
+    async def _connect(self) -> AsyncIterator[PeerStream]:
+        async with self._open_stream() as stream:
+            self.connections += 1
+            yield stream
 
     def _check_manifest(self, manifest: Manifest) -> Manifest:
         if manifest.owner != self._owner:
