@@ -169,7 +169,9 @@ class FilePhases:
         return changes
 
     def _list_writable_copies(self, stack: Stack, history: StackHistory, current: Collection[str]) -> list[str]:
+        """The copies to which the user has agreed. A file that is copied because git tracks it has no such consent."""
         services = {service.spec.name: service for service in stack.services}
+        recorded = set(origin.find_writable_copies(history))
         mounted, copied = set(), set()
         for key, entry in self._selected_entries(stack).items():
             for mount in entry.get("volumes") or ():
@@ -178,8 +180,10 @@ class FilePhases:
                     mounted.add(name)
                     if mount["target"] in services[service_name(stack.name, key)].copied_files:
                         copied.add(name)
+        if not self._args.copy_project_mounts:
+            copied &= recorded
         if set(current) - services.keys():  # the services that are left out keep theirs
-            copied |= set(origin.find_writable_copies(history)) - mounted
+            copied |= recorded - mounted
         return sorted(copied - {""})
 
     def _record_origin(self, stack: Stack, writable_copies: list[str]) -> None:

@@ -238,6 +238,8 @@ def test_a_tracked_text_file_needs_no_ro(ann):
     script = "cat /a.conf; (echo b >/a.conf) 2>/dev/null || echo ' is read-only'"
     assert ann.docker("exec", ann.containers()["web"], "sh", "-c", script).strip() == "a is read-only"
     assert "nothing would change" in ann.clone("bob").deploy(REMOTE, "--dry-run")
+    ann.git("rm", "-q", "--cached", "a.conf")
+    assert "--copy-project-mounts" in ann.deploy(REMOTE, status=1), "the copy was no consent"
 
 
 def test_a_writable_path_needs_the_flag_once_and_an_empty_directory_is_a_volume_of_the_user(ann):
