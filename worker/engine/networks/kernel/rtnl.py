@@ -293,10 +293,11 @@ class RouteSocket:
         return self._link_attributes(index).get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
 
     def keep_hardware_address(self, index: int) -> None:
-        """Pin the bridge's MAC address.
+        """Set the link's MAC address to the one that it has.
 
-        Otherwise a bridge takes the address of its lowest port, which changes as ports come and go. Neighbours that
-        remember the old address then lose the gateway.
+        That pins a bridge's address. Otherwise it takes that of its lowest port, which changes as ports come and go,
+        and neighbours that remember the old one lose the gateway. A link with `arp_notify` or `ndisc_notify` announces
+        its addresses.
         """
         body = _link_header(0, index) + encode_attribute(_IFLA_ADDRESS, self._link_attributes(index)[_IFLA_ADDRESS])
         self._request(_SETLINK, 0, body, f"set the address of link {index}")
