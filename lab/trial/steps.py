@@ -27,6 +27,7 @@ STAND_INS = {
     "shoal node add root@m2.example.com": f'{_ADD} "$HOST2"',
     "shoal node add root@m3.example.com": f'{_ADD} "$HOST3"',
     "mkdir shop && cd shop\n": "",
+    "shoal env import\nshoal deploy": "shoal env import\nshoal deploy --yes",
     "--replace": "--replace --yes",
     "shop_db": f"{STACK}_db",
     "http://m1.example.com:8080": '--noproxy "*" --max-time 20 "http://$WEB1:8080"',

@@ -74,6 +74,7 @@ def guide(package):
         "https://shop.example.com": f"-k --resolve shop.example.com:443:{ADDRESSES['c']} https://shop.example.com",
         "https://ntfy.sh/YOUR-SECRET-TOPIC": "http://10.0.0.100:8025/",
         "s3:s3.example.com/my-bucket": "/srv/backups --yes",
+        "shoal env import\nshoal deploy": "shoal env import\nshoal deploy --yes",
         "--replace": "--replace --yes",
         "--volumes": "--volumes --yes",
     }

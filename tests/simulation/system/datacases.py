@@ -87,7 +87,7 @@ async def the_volume_that_was_left_stays_behind_and_can_be_removed(user):
     assert [host for host in world.hosts.values() if "shop_data" in host.volume_names()] == [first]
     await world.docker("volume", "prune", "--all", "--force", host=first)
     assert await _all_problems(world) == []
-    assert "pass --yes" in (await world.shoal("volume", "rm", "shop_data")).output
+    assert "pass --yes" in (await world.shoal_without_terminal("volume", "rm", "shop_data")).output
     assert "shop_data" in first.volume_names()
     command = await world.shoal("volume", "rm", "shop_data", "--yes")
     assert command.status == 0, command.output

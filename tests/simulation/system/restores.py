@@ -231,12 +231,12 @@ async def old_hosts_return(user, rng):
     assert "has taken the site over" in alert.text
     assert "claims the site back" in (await world.shoal("volume", "backup", "shop_db")).output
 
-    assert "pass --yes" in (await world.shoal("site", "take-over")).output
+    assert "pass --yes" in (await world.shoal_without_terminal("site", "take-over")).output
     assert (await world.shoal("site", "take-over", "--yes")).status == 0
     assert await work_in(old, 320) == (True, True)
     assert await work_in(new, 130) == (False, False)
     replaced = new["m1"].swarm.manager().store.view().cluster().id
-    assert "pass --yes" in (await world.shoal("site", "forget", replaced)).output
+    assert "pass --yes" in (await world.shoal_without_terminal("site", "forget", replaced)).output
     assert replaced in (await world.shoal("site", "snapshots", *SOURCE[:3])).output
     assert "removed" in (await world.shoal("site", "forget", replaced, "--yes")).output
 

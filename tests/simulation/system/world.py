@@ -179,6 +179,13 @@ class World:
         target = f"--host=tcp://{command.host.address}:2375"
         return await self._run(command, ["shoal", *words], lambda: _exit_status(shoal_main, [target, *words]))
 
+    async def shoal_without_terminal(self, *words):
+        answer, self.answer = self.answer, None
+        try:
+            return await self.shoal(*words)
+        finally:
+            self.answer = answer
+
     async def docker(self, *words, host=None, stdin=""):
         command = Command(host or self.default_manager())
         return await self._run(command, ["docker", *words], lambda: dockercli.main(list(words), stdin), stdin)
