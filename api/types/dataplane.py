@@ -145,9 +145,11 @@ class OverlayService(Record, frozen=True, kw_only=True):
     http: HttpRoute | None = None
     """On the ingress network, for the nodes that run the HTTP proxy."""
     isolated: bool = False
-    """The tasks are on the ingress network only for the HTTP proxy."""
+    """The tasks are on the ingress network only for the HTTP proxy, or for ports on loopback addresses."""
     resolves_self: bool = False
     """A task that is starting finds itself under the service's names, even while other tasks serve."""
+    stack: str = ""
+    """Of a service of `shoal deploy` or `shoal run`. Its tasks find their own stack's services first."""
 
     @property
     def without_keys(self) -> OverlayService:

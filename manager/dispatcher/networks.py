@@ -18,7 +18,7 @@ import msgspec
 from api.errors import InvalidArgument
 from api.rules import httplabels, publishing, templates
 from api.types.dataplane import IngressEndpoint, Overlay, OverlayPool, OverlayPort, OverlayService, OverlayTask
-from api.types.labels import DEPLOYED_BY, DNS, MESH
+from api.types.labels import DEPLOYED_BY, DNS, MESH, STACK_LABEL
 from api.types.objects import (
     Attachment,
     NetworkAttachment,
@@ -30,6 +30,7 @@ from api.types.objects import (
     Task,
     TaskState,
 )
+from api.types.stacks import ONE_OFF_LABEL
 from api.types.wireguard import WireGuardPlan
 from base.gotemplate import OPEN
 from base.incremental import find_replaced_keys
@@ -367,7 +368,7 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
         for_proxy = network.spec.ingress and (
             route is not None or any(httplabels.parse_main_route(task.labels) for task in tasks)
         )
-        # Other stacks share the ingress network. They must not reach a service that is published only on loopback.
+        # Nodes of 0.9.0 keep other stacks away only from these services.
         is_private = all(
             port.published in addresses and publishing.is_loopback(addresses[port.published]) for port in ports
         )
@@ -391,12 +392,19 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
             http=route,
             isolated=isolated,
             resolves_self=service is not None and service.spec.labels.get(DNS) == SELF,
+            stack=_stack_of(service) if service is not None else "",
         )
         # Such a message would end the sessions of all nodes.
         if (route or placed) and len(msgspec.msgpack.encode((route, placed))) > ROUTES_BYTES_MAX:
             raise InvalidArgument(f"the routes and published addresses of service {entry.name} are too large")
         entries[entry.key] = entry
     return entries
+
+
+def _stack_of(service: Service) -> str:
+    """See `OverlayService.stack`. A migration with `shoal run` must find its own database too."""
+    labels = service.spec.labels
+    return labels.get(STACK_LABEL, "") if DEPLOYED_BY in labels or ONE_OFF_LABEL in labels else ""
 
 
 def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:

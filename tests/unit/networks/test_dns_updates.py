@@ -85,3 +85,26 @@ def test_a_starting_task_finds_itself_under_the_names_of_its_service() -> None:
     assert found(starting, task(3)) == found(task(9), labelled=True) == ["10.1.0.2"]
     assert found(replace(starting, address="10.1.0.8"), labelled=True) == ["10.1.0.2"]
     assert found(starting, task(3), labelled=True, name="tasks.web") == ["10.1.0.3"]
+
+
+def test_a_task_finds_its_own_stacks_service_first() -> None:
+    """Both stacks are on the network `net`, and each has a service with the alias `www`."""
+
+    def of_stack(stack: str, name: str, *tasks, vip: str = "", network_id: str = "net") -> SetService:
+        entry = replace(service(*tasks, name=f"{stack}_{name}", vip=vip, network_id=network_id), stack=stack)
+        entry = entry if name == "web" else replace(entry, aliases=[name])
+        return SetService(entry.key, entry)
+
+    index = NameIndex()
+    index.set_container(container("app", "net"))
+    index.set_service(of_stack("b", "web", task(4), vip="10.1.0.5"))
+    index.set_service(of_stack("a", "app", task(9)))
+    assert index.find("app", "www", "").addresses == ["10.1.0.5"], "a name that only the other stack has"
+    index.set_service(of_stack("a", "web", task(3), vip="10.1.0.2"))
+    for name, addresses in {"www": ["10.1.0.2"], "tasks.www": ["10.1.0.3"], "b_web": ["10.1.0.5"]}.items():
+        assert index.find("app", name, "").addresses == addresses
+    index.set_service(of_stack("a", "web", vip="10.1.0.2"))
+    assert index.find("app", "tasks.www", "").addresses == [], "while its own has no task"
+    app = of_stack("a", "app", task(9))
+    index.set_service(SetService(app.key, replace(app.service, stack="")))
+    assert set(index.find("app", "www", "").addresses) == {"10.1.0.2", "10.1.0.5"}, "as with dockerd"

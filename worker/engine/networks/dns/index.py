@@ -60,14 +60,28 @@ class NameIndex:
     def _lookup(self, sandbox: SandboxRecord, name: str) -> list[str] | None:
         """The managers' names come first. The name may end with the name of a network."""
         name = name.rstrip(".").lower()
+        questions = [
+            (endpoint, wanted)
+            for endpoint in _overlay_endpoints(sandbox)
+            for wanted in dict.fromkeys((name, name.removesuffix("." + endpoint.network_name.lower())))
+        ]
+        stack = self._find_preferred_stack(questions)
         known: list[str] | None = None
-        for endpoint in _overlay_endpoints(sandbox):
-            for wanted in dict.fromkeys((name, name.removesuffix("." + endpoint.network_name.lower()))):
-                addresses = self._swarm.lookup(endpoint.network_id, wanted, endpoint.address)
-                if addresses:
-                    return addresses
-                known = known if addresses is None else addresses
-        return self._local.lookup(sandbox, name) or known
+        for endpoint, wanted in questions:
+            addresses = self._swarm.lookup(endpoint.network_id, wanted, endpoint.address, stack)
+            if addresses:
+                return addresses
+            known = known if addresses is None else addresses
+        # While a stack's own database is down, another stack's must not get its requests.
+        return known if stack else self._local.lookup(sandbox, name) or known
+
+    def _find_preferred_stack(self, questions: Sequence[tuple[EndpointRecord, str]]) -> str:
+        """The stack of the task that asks, if both it and something else have the name."""
+        stacks = {stack for endpoint, name in questions for stack in self._swarm.stacks_with(endpoint.network_id, name)}
+        if len(stacks) < 2:
+            return ""
+        own = (self._swarm.stack_of(endpoint.network_id, endpoint.address) for endpoint, _ in questions)
+        return next((stack for stack in own if stack and stack in stacks), "")
 
     def _reverse_lookup(self, sandbox: SandboxRecord, address: str) -> str | None:
         for endpoint in _overlay_endpoints(sandbox):

@@ -19,8 +19,14 @@ class OverlayNames:
         self._backward: dict[tuple[str, str], str] = {}
         self._own: dict[tuple[str, str], tuple[set[str], list[str]]] = {}
         """(network id, address) of a task to the names that have other addresses for it, and those addresses."""
+        self._stack_of_service: dict[tuple[str, str], str] = {}
+        self._stack_of_task: dict[tuple[str, str], str] = {}
+        """By network id and address."""
 
     def add(self, service: OverlayService) -> None:
+        if service.stack:
+            self._stack_of_service[service.network_id, service.id] = service.stack
+            self._stack_of_task |= {(service.network_id, task.address): service.stack for task in service.tasks}
         for name, addresses in _iter_names(service):
             self._forward.setdefault((service.network_id, name), {})[service.id] = addresses
         for address, name in _reverse_entries(service):
@@ -29,6 +35,9 @@ class OverlayNames:
             self._own[service.network_id, address] = entry
 
     def remove(self, service: OverlayService) -> None:
+        if self._stack_of_service.pop((service.network_id, service.id), None):
+            for task in service.tasks:
+                self._stack_of_task.pop((service.network_id, task.address), None)
         for name, _ in _iter_names(service):
             by_owner = self._forward.get((service.network_id, name), {})
             by_owner.pop(service.id, None)
@@ -39,13 +48,29 @@ class OverlayNames:
         for address in _list_own_entries(service):
             self._own.pop((service.network_id, address), None)
 
-    def lookup(self, network_id: str, name: str, asking: str = "") -> list[str] | None:
+    def stack_of(self, network_id: str, address: str) -> str:
+        """Of the task with this address; see `OverlayService.stack`."""
+        return self._stack_of_task.get((network_id, address), "")
+
+    def stacks_with(self, network_id: str, name: str) -> set[str]:
+        """Those that have this name. Anything outside the stacks counts as the empty one."""
+        owners = self._forward.get((network_id, name.lower()), {})
+        return {self._stack_of_service.get((network_id, owner), "") for owner in owners}
+
+    def lookup(self, network_id: str, name: str, asking: str = "", stack: str = "") -> list[str] | None:
         """Addresses of a name; [] if none of its tasks runs now; None for an unknown name. `asking`: the address of
-        the container that asks."""
+        the container that asks. `stack`: only its services count."""
         if (own := self._own.get((network_id, asking))) is not None and name.lower() in own[0]:
             return own[1]
         by_owner = self._forward.get((network_id, name.lower()))
-        return None if by_owner is None else [address for addresses in by_owner.values() for address in addresses]
+        if by_owner is None:
+            return None
+        return [
+            address
+            for owner, addresses in by_owner.items()
+            if not stack or self._stack_of_service.get((network_id, owner)) == stack
+            for address in addresses
+        ]
 
     def reverse_lookup(self, network_id: str, address: str) -> str | None:
         return self._backward.get((network_id, address))
