@@ -12,11 +12,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules import httplabels, references
+from api.rules import httplabels, publishing, references
 from api.rules.httplabels import HttpLabels
 from api.rules.httppolicy import ALLOW, BASIC_AUTH, FORWARD_AUTH
 from api.rules.references import Reference
-from api.types.swarm import ServiceSpec
+from api.types.swarm import PortConfig, ServiceSpec
 
 
 class Loss(NamedTuple):
@@ -54,6 +54,25 @@ def find_losses(present: Mapping[str, str], other: Mapping[str, str]) -> Iterato
             # Another service or path may admit more clients.
             if own.policy.forward_auth not in (None, theirs.policy.forward_auth):
                 yield Loss(FORWARD_AUTH, host, path, own, theirs)
+
+
+def find_bypassing_ports(spec: ServiceSpec) -> list[PortConfig]:
+    """The published ports that lead past the access rule of a route. A port that names an address is meant to."""
+    protected = {route.backend.port for route in httplabels.routes(spec.labels) if route.policy.controls_access}
+    addresses = publishing.values_by_port(spec.labels)
+    return [
+        port
+        for port in (spec.endpoint_spec.ports if spec.endpoint_spec is not None else ())
+        if port.target_port in protected and port.protocol == "tcp" and port.published_port not in addresses
+    ]
+
+
+def describe_bypass(port: PortConfig) -> str:
+    ports = f"{port.published_port or port.target_port}:{port.target_port}"
+    return (
+        f"port {port.target_port} is also published, and its clients bypass the route's access control. Remove the "
+        f"port, or name its address: 127.0.0.1:{ports} for the nodes themselves, 0.0.0.0:{ports} for everyone"
+    )
 
 
 @lru_cache(maxsize=256)  # many hosts and paths have the same two lists

@@ -13,6 +13,8 @@ BUILD_KEY: Final = "com.docker.stack.build-key"
 """On a service with data: stands for the sources of its image."""
 DEPLOYED_BY: Final = "com.docker.stack.deployed-by"
 """On a service: `shoal` if `shoal deploy` has translated it. Its starts then follow Compose's meaning, not Swarm's."""
+INTERNAL_ONLY: Final = "com.docker.stack.internal"
+"""On the containers of a service whose own networks are all internal. The ingress network gives them no way out."""
 DEPENDS_ON: Final = "com.docker.stack.depends-on"
 """On a service: the entries of `shoal.after` that come from `depends_on`. Its tasks wait for these only while that can
 help (`manager.startup.order`)."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from difflib import SequenceMatcher
 
 from api.errors import Conflict, InvalidArgument
-from api.rules import httplabels, httppolicy, publishing
+from api.rules import accesscontrol, httplabels, httppolicy
 from api.rules.httplabels import HOST, PATH, PRIORITY, TLS, HttpLabels
 from api.types.httpproxy import HttpConfig
 from api.types.objects import Service
@@ -108,13 +108,8 @@ def find_warnings(spec: ServiceSpec) -> Iterator[str]:
     labels = [*spec.labels, *spec.task_template.container_spec.labels]
     if middleware := next((name for name in labels if re.match(r"traefik\.http\..*middlewares", name)), None):
         yield f"the proxy does not apply Traefik's middlewares, such as {middleware[:100]}: use {httplabels.PREFIX}*"
-    protected = {route.backend.port for route in routes if route.policy.controls_access}
-    addresses = publishing.values_by_port(spec.labels)
-    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
-    for port in ports:
-        is_private = port.published_port in addresses and publishing.is_loopback(addresses[port.published_port])
-        if port.target_port in protected and port.protocol == "tcp" and not is_private:
-            yield f"port {port.target_port} is also published, and its clients bypass the route's access control"
+    # `shoal deploy` refuses these. The managers cannot, because a restore or rollback must bring back what has run.
+    yield from map(accesscontrol.describe_bypass, accesscontrol.find_bypassing_ports(spec))
 
 
 def _proxy_ports(config: HttpConfig, spec: ServiceSpec, service: Service | None = None) -> Iterator[PortConfig]:

@@ -23,7 +23,7 @@ from api.types.container import (
 )
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.genericresource import to_environment
-from api.types.labels import CREATE_SUBPATH_LABEL
+from api.types.labels import CREATE_SUBPATH_LABEL, INTERNAL_ONLY
 from api.types.mount import Mount as EngineMount
 from api.types.objects import Task
 from api.types.swarm import HOST_NETWORK, DNSConfig, HealthCheck, Mount, Privileges, ResourceRequirements, VolumeOptions
@@ -93,9 +93,12 @@ def build_endpoints(task: Task) -> dict[str, EndpointSettings]:
         if network_attachment.addresses
     }
     requested = {attachment.target: attachment for attachment in task.spec.networks}
+    options = {INTERNAL_ONLY: "true"} if INTERNAL_ONLY in task.spec.container_spec.labels else {}
     if ports := sorted({route.backend.port for route in httplabels.routes(task.labels)}):
+        options[httplabels.PORT] = ",".join(map(str, ports))
+    if options:
         for network_id in overlays.keys() - requested.keys():  # the ingress network
-            overlays[network_id].driver_opts = {httplabels.PORT: ",".join(map(str, ports))}
+            overlays[network_id].driver_opts = options
     return overlays | {
         network.id: EndpointSettings(
             # The managers don't know these addresses, so only containers of this node find the service by its names.

@@ -22,6 +22,7 @@ from cli.swarm.common import git
 from cli.swarm.common.compose import Project, references_in
 from cli.swarm.deploy import origin, selection
 from cli.swarm.deploy.checks import assets, differences, grants, hostnetworks, usedports
+from cli.swarm.deploy.checks.exposure import Exposure
 from cli.swarm.deploy.checks.variablecheck import check_variables
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import (
@@ -258,6 +259,9 @@ class FilePhases:
         unpinned = replace(stack, services=[service for service in stack.services if service.spec.name not in taken])
         lookups = images.prefetch_digests(self._client, unpinned, current, builds, pull=self._args.pull)
         anonymous.prefetch_volumes_in_use(lookups, stack, current)
+        networks, nodes = _read_networks_and_nodes(self._client)
+        exposure = Exposure(stack, current, networks)
+        exposure.prepare()
         last_specs = cache(partial(_last_specs, self._client, stack.name))
         for service in stack.services:
             before = current.get(service.spec.name)
@@ -270,7 +274,13 @@ class FilePhases:
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
-        self._planner.notes += _fit_to_nodes(lookups, stack, current, self._info.swarm.node_id)
+        exposure.complete()
+        if exposure.refusals:
+            raise refusal("", exposure.refusals)
+        self._planner.standing_notes += exposure.notes
+        self._planner.lost_outbound = exposure.lost_outbound
+        stack.nodes, stack.this_node = nodes, self._info.swarm.node_id
+        self._planner.notes += _fit_to_nodes(lookups, stack, current, networks)
 
     def _warn_about_service(self, service: StackService, before: Deployed | None) -> None:
         if before is not None:
@@ -293,20 +303,23 @@ def _build_of(spec: ServiceSpec) -> str:
     return spec.task_template.container_spec.labels.get(IMAGE_ID, "")
 
 
-def _fit_to_nodes(lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> list[str]:
-    """Changes the specs, and returns warnings. Raises InvalidArgument for a subnet that would cut tasks off."""
-    client = lookups.client
+def _read_networks_and_nodes(client: Client) -> tuple[list[Network], list[NodeView]]:
     read_networks = partial(client.get, "/networks", list[Network])
     read_nodes = partial(client.get, "/nodes", list[NodeView])
     with client.read_ahead([read_networks, read_nodes]):
-        networks, nodes = read_networks(), read_nodes()
+        return read_networks(), read_nodes()
+
+
+def _fit_to_nodes(
+    lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed], networks: list[Network]
+) -> list[str]:
+    """Changes the specs, and returns warnings. Raises InvalidArgument for a subnet that would cut tasks off."""
+    client, nodes = lookups.client, stack.nodes
     refusals, notes = hostnetworks.check_subnets(stack, networks)
     if refusals:
         raise refusal("", refusals)
-    stack.nodes = nodes
-    stack.this_node = this_node
     availability = {node.id: node.spec["Availability"] for node in nodes}
-    hostnetworks.constrain_to_manager(client, stack, current, this_node, availability)
+    hostnetworks.constrain_to_manager(client, stack, current, stack.this_node, availability)
     return [
         *notes,
         *differences.find_warnings(stack, current, len(nodes), images.health_checks(lookups, stack, current)),

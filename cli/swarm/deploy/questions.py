@@ -50,6 +50,8 @@ def list_losses(
         yield f"This takes away {format_names(files)}, which this clone lacks."
     if files := sorted(set(planner.restricted_files)):
         yield f"This hides {format_names(files)} from programs that run as another user."
+    if names := planner.lost_outbound:
+        yield f"This takes away the outbound access of {format_names(names)}, whose networks are internal."
     for before, after in updates:
         if secrets := _list_swapped_secrets(history.revisions, before, after):
             yield f"This takes away the secret {', '.join(secrets)}, which docker service update gave {after.name}."

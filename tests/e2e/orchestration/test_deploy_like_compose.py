@@ -189,7 +189,7 @@ services:
   db: {<<: *server, ports: ["127.0.0.1:15432:80"]}
   web: {<<: *server, ports: ["18080:80"]}
   open: {<<: *server, ports: ["18081:80"]}
-  host: {<<: *server, network_mode: host, environment: {PORT: "18082"}}
+  host: {<<: *server, network_mode: host, environment: {PORT: "18082"}, ports: ["18083:18082"]}
 """
 
 
@@ -214,12 +214,47 @@ def test_loopback_ports_and_the_network_of_the_host(lab: Lab, tmp_path: Path) ->
     output = project.deploy("net")
     assert "run net_host on this manager" in output
     assert "net_db: a port on a loopback address opens on every node" in output
+    assert "net_host: ports has no effect" in output
     assert fetch("m1", f"{lab.host('m2').address}:18082")
+    assert len({fetch(host, f"{lab.host(host).address}:18081") for host in HOSTS}) == 1
     assert len({fetch(host, "127.0.0.1:15432") for host in HOSTS}) == 1
     assert in_tasks(lab, "net")("web", "wget -qO- db:81/hostname")
-    assert (reaches("open", 81), reaches("db", 80), reaches("db", 81)) == (True, False, False)
+    assert (reaches("open", 81), reaches("db", 80), reaches("db", 81)) == (False, False, False)
     assert "nothing would change" in project_on(shoald.Api(lab.socket("m3")), tmp_path).deploy("net", "--dry-run")
     project.docker("stack", "rm", "net")
+
+
+SHARED = """
+x-server: &server
+  image: busybox
+  init: true
+  command: sh -c 'echo $STACK >/tmp/stack; exec httpd -f -h /tmp'
+  deploy: {update_config: {monitor: 300ms}}
+services:
+  db: {<<: *server, networks: [shared]}
+  app: {<<: *server, networks: [shared], ports: ["$PORT:80"]}
+networks: {shared: {external: true}}
+"""
+
+
+def test_stacks_on_a_shared_internal_network(lab: Lab, tmp_path: Path) -> None:
+    lab.docker("m1", "network", "create", "-d", "overlay", "--internal", "shared")
+    project = project_on(shoald.Api(lab.socket("m2")), tmp_path)
+    ports = {"one": 18091, "two": 18092}
+    for stack, port in ports.items():
+        project.write({"compose.yaml": SHARED, ".env": f"STACK={stack}\nPORT={port}\n"})
+        project.deploy(stack)
+    assert "nothing would change" in project.deploy("two", "--dry-run")
+    for stack, port in ports.items():
+        in_task = in_tasks(lab, stack)
+        assert set(in_task("app", "for i in $(seq 20); do wget -qO- db/stack; done").split()) == {stack}
+        for host in HOSTS:
+            assert lab.run("m1", "curl", "-sf", f"{lab.host(host).address}:{port}/stack").stdout.strip() == stack
+        outside = f"{lab.host('m1').address}:{port}/stack"
+        assert "unreachable" in in_task("app", f"wget -qO- {outside} 2>&1; true")
+    one_off = project.run("two_app", "--", "sh", "-c", "for i in $(seq 20); do wget -qO- db/stack; done")
+    assert set(one_off.split()) == {"two"}
+    project.docker("stack", "rm", *ports)
 
 
 def test_a_deployment_outlasts_the_leader(lab: Lab, tmp_path: Path) -> None:

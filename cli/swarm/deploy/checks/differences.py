@@ -13,7 +13,6 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from api.rules import httplabels, publishing
-from api.rules.httplabels import is_on_ingress
 from api.rules.specparts import constraints_of
 from api.types.labels import MESH, VOLUMES
 from api.types.mountsharing import has_writable_data, repository_of
@@ -58,9 +57,6 @@ LOOPBACK_LOST: Final = (
     "had a port on a loopback address, but now uses the host's network, where the program chooses its addresses. "
     "Let it listen on 127.0.0.1, or other hosts may reach it"
 )
-NOT_INTERNAL: Final = (
-    "has only internal networks, but its port or route is served, and gives it outbound access, unlike under Compose"
-)
 ANY_NODE: Final = "uses the host's network, so its ports answer only on the node that runs it. Constrain it to one"
 OWN_NODE: Final = (
     "host-gateway is the node that runs the task, which may not be this one. Constrain the service to the node that "
@@ -88,7 +84,6 @@ def find_warnings(
     stack: Stack, current: Mapping[str, Deployed], nodes: int, image_checks: Mapping[str, HealthCheck]
 ) -> Iterator[str]:
     """`nodes`: how many the swarm has. `image_checks`: from `images.health_checks`."""
-    internal = {network.name for network in stack.networks if network.internal}
     specs = [*(service.spec for service in stack.services), *stack.unselected]
     with_subnet = {network.name for network in stack.networks if network.ipam and network.ipam.config}
     for service in stack.services:
@@ -111,8 +106,6 @@ def find_warnings(
         is_in_pool = bool(targets - with_subnet - {HOST_NETWORK})
         if is_in_pool and _names_docker_range(spec) and not (before and _names_docker_range(before.spec)):
             warnings.append(DOCKER_RANGE)
-        if targets and targets <= internal and is_on_ingress(spec) and not (before and is_on_ingress(before.spec)):
-            warnings.append(NOT_INTERNAL)
         if before is not None and uses_host_network(spec) and _has_loopback_port(before.spec):
             warnings.append(LOOPBACK_LOST)
         known_names = set(_find_container_names(before.spec, stack)) if before is not None else set()

@@ -48,6 +48,8 @@ def find_refusals(client: Client, stack: Stack, current: Mapping[str, Deployed])
 
 def _iter_mesh_ports(spec: ServiceSpec) -> Iterator[tuple[str, int, str]]:
     """The protocol, number and addresses of each port of the mesh. A task with a port of its host fails by itself."""
+    if uses_host_network(spec):  # its ports have no effect
+        return
     ports: Sequence[PortConfig] = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     addresses = publishing.values_by_port(spec.labels)
     for port in ports:

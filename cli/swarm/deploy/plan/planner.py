@@ -64,6 +64,8 @@ class Planner:
         """The protections and backup schedules that a user's rollback removes or loosens, as clauses."""
         self.removed_safeguards: list[str] = []
         """Those that the deployment of a file removes or loosens."""
+        self.lost_outbound: list[str] = []
+        """The services on internal networks whose tasks lose the outbound access that a port or route has given."""
         self.locations: list[Location] = []
         """Those to which the services of the last plan refer."""
         self.successions: dict[str, replacement.Succession] = {}

@@ -32,7 +32,7 @@ def container_labels(service: StackService, current: Deployed | None) -> Iterato
         others = {name: value for name, value in wanted.items() if not name.startswith("shoal.")}
         _set_container_labels(service, others | copies)
     yield
-    if _replaces_tasks(service, current.spec):
+    if replaces_tasks(service, current.spec):
         _set_container_labels(service, wanted)
 
 
@@ -62,14 +62,14 @@ def name_anonymous_volumes(
     has_new_mounts = any(mount not in mounts_of(service.spec) for mount in mounts_of(trial.spec))
     has_same_policy = service.spec.labels.get(VOLUMES) == current.spec.labels.get(VOLUMES)
     is_placed = VOLUMES in current.spec.labels or service.spec.mode.on_each_node
-    if has_new_mounts and has_same_policy and is_placed and not _replaces_tasks(service, current.spec):
+    if has_new_mounts and has_same_policy and is_placed and not replaces_tasks(service, current.spec):
         # The deployment that next replaces its task keeps those volumes.
         return [note for note in notes if anonymous.UNREAD in note]
     service.spec, service.plan_lines = trial.spec, trial.plan_lines
     return notes
 
 
-def _replaces_tasks(service: StackService, before: ServiceSpec) -> bool:
+def replaces_tasks(service: StackService, before: ServiceSpec) -> bool:
     return service.force or _without_ids(service.spec) != _without_ids(before)
 
 

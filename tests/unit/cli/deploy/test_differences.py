@@ -118,11 +118,6 @@ def test_detects_settings_that_rely_on_the_addresses_of_compose(variables: dict,
     assert found == ([f"s_a: {text}"] if text else [])
 
 
-def test_detects_a_port_of_a_service_on_internal_networks() -> None:
-    found = notes({"a": {"ports": [PORT], "networks": {"n": None}}}, nodes=1, networks={"n": {"internal": True}})
-    assert found == [f"s_a: {differences.NOT_INTERNAL}"]
-
-
 @pytest.mark.parametrize(
     ("path", "user", "warned"),
     [

@@ -22,7 +22,7 @@ from cli.swarm.deploy.plan import safeguards, withdrawals
 ROUTE = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
 ALLOW = ROUTE | {"shoal.http.allow": "10.0.0.0/8"}
 SERVED = Address(name="https://shop.test", service="shop_web", host="shop.test", works=True, state="200 OK")
-LISTS = ("lost_files", "restricted_files", "lost_safeguards", "lost_commits", "newer_commits")
+LISTS = ("lost_files", "restricted_files", "lost_safeguards", "lost_commits", "newer_commits", "lost_outbound")
 
 
 def web(labels=None, *, secret="", address="", network="", port=8080):
@@ -68,6 +68,7 @@ def list_losses(present, planned, *, deployed=None, working=(SERVED,), pruned=Fa
         (web(), web(), {"newer_commits": ["a"], "has_later_files": True}, "replaces a newer commit"),
         (web(), web(), {"lost_commits": ["a", "b"]}, "takes away 2 commits"),
         (web(), web(), {"lost_files": ["auth.conf"], "has_later_files": True}, "auth.conf, which this clone lacks"),
+        (web(), web(), {"lost_outbound": ["shop_web"], "has_later_files": True}, "the outbound access of shop_web"),
         (web(secret="new"), web(secret="old"), {"deployed": web(secret="old")}, "the secret new, which docker"),
         (web(address="127.0.0.1"), web(address="0.0.0.0"), {"has_later_files": True}, "opens port 80/tcp"),
         (web(secret="new"), web(secret="old"), {"deployed": web(secret="old"), "was_planned": False}, "the secret new"),

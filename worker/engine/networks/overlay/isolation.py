@@ -1,7 +1,7 @@
 """The filters on an overlay's bridge, outside the containers.
 
-- A task that is on the ingress network only for the HTTP proxy exchanges packets with the nodes' ingress sandboxes, and
-  with nothing else on that network.
+- The ingress network carries only connections from the nodes to tasks: those of the mesh, the proxy and the checks of
+  deployments. All stacks share it, so tasks must not reach each other there.
 - A node that has missed the reuse of an address can open no connection to its new holder.
 - On the ingress network, a container sends only from its own addresses.
 """
@@ -32,24 +32,21 @@ SOURCES = "shoal_sources"
 def render_rules(network: Overlay, services: Collection[OverlayService]) -> str:
     """The table for the first two filters; empty if the network needs neither."""
     lines = [
-        *(_isolation_rules(network, services) if network.ingress else ()),
+        *(_isolation_rules(network) if network.ingress else ()),
         *_stale_address_rules(network, services),
     ]
     return "\n".join((f"table bridge {TABLE} {{", *lines, "}")) if lines else ""
 
 
-def _isolation_rules(network: Overlay, services: Iterable[OverlayService]) -> Iterator[str]:
-    isolated = {task.address for service in services if service.isolated for task in service.tasks}
-    if not isolated:
-        return
+def _isolation_rules(network: Overlay) -> Iterator[str]:
     nodes = {network.gate.partition("/")[0], *(endpoint.address for endpoint in network.ingress_endpoints)}
     nodes |= {pool.gateway for pool in network.pools}
     yield from (
-        f"  set isolated {{ type ipv4_addr; elements = {{ {_format_elements(isolated)} }}; }}",
         f"  set nodes {{ type ipv4_addr; elements = {{ {_format_elements(nodes - {''})} }}; }}",
         "  chain prerouting { type filter hook prerouting priority 0; policy accept;",
-        "    ip saddr @isolated ip daddr != @nodes drop",
-        "    ip daddr @isolated ip saddr != @nodes drop",
+        "    ip saddr @nodes accept",
+        "    ip daddr != @nodes drop",
+        "    meta protocol ip tcp flags & (syn | ack) == syn drop",
         "  }",
     )
 
@@ -146,8 +143,14 @@ class BridgeFilters:
         if wanted != self._written.get(network_id) or (force and wanted):
             try:
                 await self._pool.run(_run_nft_transaction, self._directory / network_id, wanted, TABLE)
-            except ShoalError:
-                if wanted or network_id in self._written:  # else the kernel may lack the bridge family
+            except ShoalError as error:
+                # The kernel may lack the bridge family. Public ports still work there, but private ones must not.
+                if network.stale_addresses or any(service.isolated for service in self._state.services_on(network_id)):
+                    raise
+                if network.ingress:
+                    log.warning("tasks can reach each other on the ingress network error=%s", error)
+                    return
+                if network_id in self._written:
                     raise
             self._written[network_id] = wanted
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from api.types.endpoint import EndpointSettings
+from api.types.labels import INTERNAL_ONLY
 from base.ids import hex_id
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks import addresses
@@ -56,9 +57,17 @@ def wanted_networks(request: NetworkRequest, catalog: NetworkStore) -> list[Netw
     if len(networks) > 1 and any(not network.joinable for network in networks):
         raise Conflict("container cannot be connected to the networks host or none together with others")
     gateway = catalog.find_by_name(GATEWAY_NETWORK)
-    if gateway is not None and any(network.is_overlay and not network.internal for network in networks):
+    if gateway is not None and any(_leads_out(network, request, catalog) for network in networks):
         networks.append(gateway)
     return networks
+
+
+def _leads_out(network: NetworkRecord, request: NetworkRequest, catalog: NetworkStore) -> bool:
+    """Whether an overlay brings the gateway bridge along. Without it, the mesh reaches a task over the ingress network,
+    as it reaches those of other nodes."""
+    if not network.is_overlay or network.internal:
+        return False
+    return not (network.ingress and INTERNAL_ONLY in (settings_for(network, request, catalog).driver_opts or {}))
 
 
 def settings_for(network: NetworkRecord, request: NetworkRequest, catalog: NetworkStore) -> EndpointSettings:
