@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final
 
 from api.client.client import Client
@@ -18,7 +18,7 @@ from cli.consent import confirm
 from cli.rebootcheck import NEEDS_REBOOT
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import call_with_retries
-from cli.swarm.nodes import dockercli, facts, packages, quorum, swarm
+from cli.swarm.nodes import closingports, dockercli, facts, packages, quorum, swarm
 from cli.swarm.nodes.buildcache import Manager, managers_among
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.releases import check_no_skip, check_plan
@@ -31,15 +31,24 @@ _SETUP: Final = "If necessary, install the docker CLI, link its socket, and add 
 
 def upgrade(args: argparse.Namespace) -> str:
     def plan(state: State, node: NodeView) -> str:
+        planned = args.package.version if args.package else packages.own_version()
         if args.dry_run:  # a real run checks each host's offer, which may come from its apt sources
-            planned = args.package.version if args.package else packages.own_version()
             check_plan(state.nodes, state.order_workers_first(args.nodes), planned)
         version = node.description.engine.engine_version
         package = packages.describe(args.package, name_of(node), node.description.platform.architecture)
-        return f"upgrade {name_of(node)} from {version} to {package}. {_SETUP}"
+        lines = [f"upgrade {name_of(node)} from {version} to {package}. {_SETUP}"]
+        if closingports.is_affected(version, planned):
+            with Host(ssh_of(node)) as host:
+                if ports := closingports.list_ports(host):
+                    lines += ports
+                    with_closing_ports.add(node.id)
+        return "\n  ".join(lines)
 
     asked: set[Manager] = set()
-    return _run_node_by_node(args, plan, lambda turn: turn.upgrade(asked), "upgraded", has_package=bool(args.package))
+    with_closing_ports: set[str] = set()
+    return _run_node_by_node(
+        args, plan, lambda turn: turn.upgrade(asked, with_closing_ports), "upgraded", has_package=bool(args.package)
+    )
 
 
 def reboot(args: argparse.Namespace) -> str:
@@ -90,7 +99,7 @@ def _run_node_by_node(
                     f"or remove it: shoal node remove {node.id}"
                 )
         quorum.check(state.nodes, nodes, removes=False)
-        if not confirm([plan(state, member) for member in nodes], args):
+        if not confirm([line for member in nodes for line in plan(state, member).splitlines()], args):
             return "dry run: nothing was changed"
         left, count = [member.id for member in nodes], 0
         while left:
@@ -121,7 +130,8 @@ class _Turn:
         if self._fetch_info().swarm.node_id != node.id:
             raise Conflict(f"{host.name} is not this node. Correct its address: shoal node add USER@HOST")
 
-    def upgrade(self, asked: set[Manager]) -> bool:
+    def upgrade(self, asked: set[Manager], with_closing_ports: Collection[str]) -> bool:
+        """`with_closing_ports`: the nodes whose published ports the confirmed plan has listed."""
         if not (installed := self._read_facts().package):
             raise InvalidArgument(
                 "Shoal's package is not completely installed. Run dpkg --configure -a, or upgrade by hand"
@@ -137,6 +147,8 @@ class _Turn:
                 f"{version} is older than its {installed}. See docs/guides/upgrading.md for downgrades"
             )
         check_no_skip(self._before.nodes, self._node.id, version)
+        if self._node.id in with_closing_ports:
+            closingports.confirm(self._host)
         output.note(f"{self._name}: installing {version}")
         offer.install(managers_among(self._before.nodes), builder=self._choose_builder(asked))
         if version == installed and not offer.has_changes:

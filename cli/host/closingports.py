@@ -1,0 +1,152 @@
+"""Before an upgrade from a release whose published ports bypass the host's firewall: which ports may close?
+
+This file runs as a program on a host that still has the old release, as part of the package's preinst and over SSH. So
+it imports only the standard library. It reads the old daemon's DNAT from the kernel, which needs no daemon, and changes
+nothing. It prints a line for each port, with a tab before the command that opens the port.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+from shlex import join
+from typing import Any
+
+SETTINGS = Path("/etc/shoal/daemon.json")
+_JSON_OUTPUT = 1 << 4
+_PROTOCOLS = {6: "tcp", 17: "udp", 132: "sctp"}
+_MESH_SETS = ("ports", "ports_refused", "address_ports", "address_ports_refused")
+_LEGACY = {"iptables-legacy": "ip_tables_names", "ip6tables-legacy": "ip6_tables_names"}
+
+Objects = Sequence[Mapping[str, Any]]
+"""The JSON of nftables."""
+
+
+def find_published(objects: Objects) -> list[str]:
+    """As `8080/tcp`, without the ports on loopback addresses."""
+    ports = set()
+    for entry in objects:
+        found = entry.get("map") or entry.get("set") or {}
+        table, name = found.get("table", ""), found.get("name", "")
+        is_mesh = bool(re.fullmatch("shoal_[0-9a-f]{8}_mesh", table)) and name in _MESH_SETS
+        if is_mesh or (re.fullmatch("shoal_[0-9a-f]{8}", table) and name.endswith(("_any", "_at"))):
+            for element in found.get("elem", ()):
+                key = element[0] if "map" in entry else element
+                *address, number = key["concat"] if isinstance(key, dict) else [key]
+                protocol = address.pop() if is_mesh else name.partition("_")[0]
+                if not (address and ip_address(address[0]).is_loopback):
+                    ports.add((number, _PROTOCOLS.get(protocol, protocol)))
+    return [f"{number}/{protocol}" for number, protocol in sorted(ports)]
+
+
+def find_filtering_chains(objects: Objects) -> list[tuple[str, str, str]]:
+    """Other programs' input chains that can refuse a packet, as (family, table, name)."""
+    contents: dict[tuple[str, str, str], list[Any]] = {}
+    for rule in (entry["rule"] for entry in objects if "rule" in entry):
+        contents.setdefault((rule["family"], rule["table"], rule["chain"]), []).append(rule["expr"])
+
+    def refuses(part: Any, family: str, table: str, seen: set[str]) -> bool:
+        if isinstance(part, list):
+            return any(refuses(item, family, table, seen) for item in part)
+        if not isinstance(part, dict):
+            return False
+        # The verdicts of a named map are not followed.
+        if "drop" in part or "reject" in part or part.get("name") == "REJECT" or _is_named_map(part.get("vmap")):
+            return True
+        if isinstance(target := part.get("target"), str) and target not in seen:
+            seen.add(target)
+            return refuses(contents.get((family, table, target), []), family, table, seen)
+        return refuses(list(part.values()), family, table, seen)
+
+    return [
+        (chain["family"], chain["table"], chain["name"])
+        for chain in (entry["chain"] for entry in objects if "chain" in entry)
+        if chain.get("hook") == "input"
+        and chain["family"] in ("ip", "ip6", "inet")
+        and not chain["table"].startswith("shoal_")
+        and (
+            chain.get("policy") == "drop" or refuses({"target": chain["name"]}, chain["family"], chain["table"], set())
+        )
+    ]
+
+
+def _is_named_map(vmap: Any) -> bool:
+    return isinstance(vmap, dict) and isinstance(vmap.get("data"), str)
+
+
+def is_legacy_filtering(listing: str) -> bool:
+    """From the output of `iptables -S`."""
+    reached, targets = {"INPUT"}, re.findall(r"^-A (\S+) (?:.* )?-[jg] (\S+)", listing, re.MULTILINE)
+    while more := {target for chain, target in targets if chain in reached} - reached:
+        reached |= more
+    return "-P INPUT DROP" in listing or bool(reached & {"DROP", "REJECT"})
+
+
+def list_closing(objects: Objects, legacy: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Each port with its command. `legacy`: the rules of the older iptables, by program."""
+    if any(re.fullmatch("shoal_.*_firewall", entry.get("table", {}).get("name", "")) for entry in objects):
+        return  # the ports obey the firewall already
+    chains = find_filtering_chains(objects)
+    programs = [program for program, listing in legacy.items() if is_legacy_filtering(listing)]
+    names = {entry["chain"]["name"] for entry in objects if "chain" in entry}
+    has_ufw = "ufw-user-input" in names or any("-N ufw-user-input" in listing for listing in legacy.values())
+    for port in find_published(objects) if chains or programs else ():
+        number, _, protocol = port.partition("/")
+        accept = f"-I INPUT -p {protocol} --dport {number} -j ACCEPT"
+        commands = [f"{program} {accept}" for program in programs]
+        for family, table, chain in chains:
+            if table == "firewalld":
+                commands.append(f"firewall-cmd --add-port={port} && firewall-cmd --permanent --add-port={port}")
+            elif (table, chain) == ("filter", "INPUT") and family != "inet":
+                commands.append(f"{family}tables {accept}")
+            else:
+                commands.append(
+                    join(["nft", "insert", "rule", family, table, chain, protocol, "dport", number, "accept"])
+                )
+        yield port, f"ufw allow {port}" if has_ufw else " && ".join(dict.fromkeys(commands))
+
+
+def _read_nftables() -> Objects:
+    """Hosts need not have the program nft."""
+    library = ctypes.CDLL("libnftables.so.1")
+    library.nft_ctx_new.restype, library.nft_ctx_get_output_buffer.restype = ctypes.c_void_p, ctypes.c_char_p
+    context = ctypes.c_void_p(library.nft_ctx_new(0))
+    library.nft_ctx_output_set_flags(context, _JSON_OUTPUT)
+    library.nft_ctx_buffer_output(context)
+    if library.nft_run_cmd_from_buffer(context, b"list ruleset"):
+        return []  # where nftables does not work, as in a chroot, no daemon has published a port either
+    # Old versions print the flags that they do not know as arbitrary bytes.
+    text = library.nft_ctx_get_output_buffer(context).decode(errors="replace")
+    objects: Objects = json.loads(text, strict=False)["nftables"]
+    return objects
+
+
+def _read_legacy() -> dict[str, str]:
+    """Only of existing tables, because listing one creates it."""
+    listings = {}
+    for program, names in _LEGACY.items():
+        with suppress(OSError):
+            if "filter" in Path("/proc/net", names).read_text().split():
+                listings[program] = "-P INPUT DROP"  # without the program, nothing shows that it filters nothing
+                done = subprocess.run([program, "-w", "-S"], capture_output=True, text=True, check=False)
+                listings[program] = listings[program] if done.returncode else done.stdout
+    return listings
+
+
+def main() -> None:
+    with suppress(OSError, ValueError, AttributeError):
+        if json.loads(SETTINGS.read_text()).get("ports-bypass-firewall") is True:
+            return
+    for port, command in list_closing(_read_nftables(), _read_legacy()):
+        sys.stdout.write(f"{port}\t{command}\n")
+
+
+if __name__ == "__main__":
+    main()
