@@ -88,6 +88,7 @@ nav:
           - reference/roles.md
       - Hosts:
           - reference/hosts.md
+          - reference/firewall.md
           - reference/node-commands.md
           - reference/managers.md
           - reference/small-hosts.md

@@ -27,6 +27,7 @@ from api.server.routers import (
     deploychecks,
     disk,
     doctor,
+    firewall,
     history,
     httpproxy,
     image,
@@ -71,6 +72,7 @@ from daemon.features.audit.log import AuditLog
 from daemon.features.containers.api import SwarmWideApi
 from daemon.features.deploychecks import composecontainers, responses
 from daemon.features.deploychecks.datachanges import SwarmDataChanges
+from daemon.features.deploychecks.firewalls import SwarmFirewalls
 from daemon.features.deploychecks.listeners import SwarmListeners
 from daemon.features.history.service import SwarmHistory
 from daemon.features.history.store import HistoryStore
@@ -146,6 +148,7 @@ class Daemon:
         swarm_wide = SwarmWideApi(self._engine.containers, authz)
         access_logs = AccessLogs(self._engine.networks.access_log)
         listeners = SwarmListeners(self._engine)
+        firewalls = SwarmFirewalls(self._engine)
         log_search = SwarmLogSearch(LogSearcher(self._engine.task_logs.root, self._engine.containers.log_files))
         self._history = HistoryStore(config.data_root, clock)
         swarm_history = SwarmHistory(self._engine, self._history, clock)
@@ -169,6 +172,7 @@ class Daemon:
                 (swarm_wide.run, "swarm-wide-api", OnFailure.RESTART),
                 (access_logs.run, "access-logs", OnFailure.RESTART),
                 (listeners.run, "listeners", OnFailure.RESTART),
+                (firewalls.run, "firewall-report", OnFailure.RESTART),
                 (data_changes.run, "data-changes", OnFailure.RESTART),
                 (log_search.run, "log-search", OnFailure.RESTART),
                 (swarm_history.run, "history", OnFailure.RESTART),
@@ -224,6 +228,7 @@ class Daemon:
             ),
             *overview.routes(self._swarm),
             *plan.routes(self._swarm, networks, self._images),
+            *firewall.routes(self._swarm, self._engine.networks.describe_firewall, firewalls.list_all),
             *deploychecks.routes(
                 self._swarm,
                 listeners.list_all,

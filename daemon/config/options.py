@@ -83,6 +83,12 @@ OPTIONS: tuple[Option, ...] = (
         "do not drop other hosts' forwarded packets when shoald enables IP forwarding",
         "switch",
     ),
+    Option(
+        "ports-bypass-firewall",
+        ("--ports-bypass-firewall",),
+        "open published ports to other machines whatever the host's firewall allows, as dockerd does",
+        "switch",
+    ),
     Option("ip", ("--ip",), "default host address for published ports (default 0.0.0.0)"),
     Option(
         "userland-proxy",

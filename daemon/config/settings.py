@@ -78,6 +78,7 @@ class Config(msgspec.Struct, frozen=True):
     icc: bool = True
     ip_masq: bool = True
     ip_forward_no_drop: bool = False
+    ports_bypass_firewall: bool = False
     ip: str = ANY
     userland_proxy: bool = True
     host_gateway_ip: tuple[str, ...] = ()
@@ -184,6 +185,7 @@ def network_config(config: Config) -> NetworkConfig:
         icc=config.icc,
         ip_masq=config.ip_masq,
         ip_forward_no_drop=config.ip_forward_no_drop,
+        ports_bypass_firewall=config.ports_bypass_firewall,
         ip=config.ip,
         userland_proxy=config.userland_proxy,
         host_gateway_ips=config.host_gateway_ip,

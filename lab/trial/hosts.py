@@ -78,6 +78,8 @@ class System:
     """All that would identify it in a report."""
     uses: Sequence[str] = ()
     """Why it is not a new host."""
+    firewall: str = ""
+    """`ufw`, `firewalld`, or empty."""
 
 
 def inspect(destination: str) -> System:
@@ -97,6 +99,7 @@ def inspect(destination: str) -> System:
             ),
             names=[destination, host.hostname, web_address, found.hostname, *own],
             uses=host.run(_FIND_USES, what="look for containers").splitlines(),
+            firewall=found.firewall,
         )
 
 
@@ -123,6 +126,13 @@ def require_unused(systems: Sequence[System]) -> None:
 def record_state(destination: str) -> None:
     with Host(destination) as host:
         host.run(_RECORD_STATE, host.user, what="record the host's state")
+
+
+def open_port(system: System, port: str) -> None:
+    """As the first guide asks. The removal finds ufw's rule by its comment."""
+    scripts = {"ufw": 'ufw allow "$1" comment shoal', "firewalld": 'firewall-cmd --add-port="$1"'}
+    with Host(system.destination) as host:
+        host.run(scripts[system.firewall], port, what="open the site's port")
 
 
 def fetch_swarm_info(destination: str) -> SwarmInfo:

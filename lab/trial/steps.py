@@ -69,6 +69,7 @@ class Trial:
         steps = [
             Step("record each host's packages and ufw rules", self._record_hosts),
             Step("install Shoal on host1, and create a swarm", partial(follow, block("$HOST1"))),
+            *self._open_port_steps(),
             Step("deploy a site on the public port 8080", partial(follow, block("cat >Dockerfile"), "version 1")),
             Step("update it, and go back", partial(follow, block("shoal rollback"), "version 2", "version 1"), port),
             Step("install Shoal on host2, as a manager", partial(follow, add_second), port),
@@ -91,6 +92,12 @@ class Trial:
             Step("back up, delete and restore data", partial(follow, block("volume restore"), "first order"), site),
             Step("run shoal status, and shoal doctor on each host", partial(self._check, block("shoal status")), site),
         ]
+
+    def _open_port_steps(self) -> list[Step]:
+        first = self._systems[0]
+        if not first.firewall:
+            return []
+        return [Step(f"open port 8080 in {first.firewall} on host1", partial(hosts.open_port, first, "8080/tcp"))]
 
     def list_private_texts(self) -> list[str]:
         """The passwords and keys that the trial has made, line by line, and the user's home directory."""

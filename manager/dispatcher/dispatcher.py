@@ -50,6 +50,7 @@ from manager.dispatcher.liveness import DEFAULT_PERIOD_NS, Liveness
 from manager.dispatcher.logs import LogBroker
 from manager.dispatcher.metrics import Metrics
 from manager.dispatcher.networks import NetworkState
+from manager.dispatcher.nodeaddresses import NodeAddresses
 from manager.dispatcher.sessions import Session, Sessions
 from manager.dispatcher.statuses import StatusWriter
 from manager.dispatcher.tunnelrequests import TunnelRequests
@@ -116,6 +117,7 @@ class Dispatcher:
         self._clones = Clones()
         self._liveness = Liveness()
         self._statuses = StatusWriter(store, self.metrics.delays)
+        self._node_addresses = NodeAddresses()
         self._draining = Draining(store.clock.monotonic())
         self._network_state = NetworkState()
         self._changes: Watch | None = None
@@ -276,6 +278,9 @@ class Dispatcher:
             measure=self._services_measured_on(peer.node_id),
             running=self._tasks_running_on(peer.node_id) if request.compare else None,
             restarts_except=localrestarts.find_excepted_services(self._store.view(), peer.node_id),
+            node_addresses=self._node_addresses.find_update(
+                self._store.view(), request.use, self._store.clock.monotonic()
+            ),
         )
 
     def _renews_unasked(self, node_id: str) -> bool:

@@ -182,6 +182,8 @@ def test_a_container_and_a_service_beside_firewalld(vm: VirtualMachine) -> None:
         f"docker service create -q --name site --network net -p 8081:80 --stop-signal KILL busybox {' '.join(SERVE)}"
     )
     task = vm.run("docker ps -q -f name=site")
+    assert not from_neighbor(vm, 8080)
+    vm.run("firewall-cmd --add-port 8080-8082/tcp; firewall-cmd --permanent --add-port 8080-8082/tcp")
 
     def check() -> None:
         for container in ("web", task):

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import re
-import shutil
-import subprocess
 
 import pytest
 
-from lab.paths import ROOT, TOOLS
+from lab.paths import ROOT
 from lab.wait import until
 from tests.hosts.site import ADDRESSES, FLOATING, Site
-from tests.releases import RELEASES, require
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(3600)]
 
@@ -23,20 +20,6 @@ cd /var/local
 echo "SHA256: $(sha256sum shoal.deb | cut -d' ' -f1)" >>Packages
 echo 'deb [trusted=yes] file:/var/local ./' >/etc/apt/sources.list.d/shoal.list
 """
-
-
-@pytest.fixture(scope="module")
-def old_package(tmp_path_factory):
-    """Built once."""
-    if not (kept := TOOLS / f"packages/shoal-{RELEASES[0].commit}.deb").exists():
-        require(RELEASES[0])
-        clone = tmp_path_factory.mktemp("old")
-        subprocess.run(["git", "clone", "-q", ROOT, clone], check=True)
-        subprocess.run(["git", "checkout", "-q", RELEASES[0].commit], cwd=clone, check=True)
-        subprocess.run([clone / "script/package", "--python", "3.13"], check=True)
-        kept.parent.mkdir(exist_ok=True)
-        shutil.move(next((clone / "dist").glob("*.deb")), kept)
-    return kept
 
 
 def test_new_hosts_become_an_encrypted_site(package, tmp_path):

@@ -16,6 +16,7 @@ from api.rules import taskerrors
 from api.types import (
     accesslog,
     audit,
+    firewall,
     history,
     imagetransfer,
     logsearch,
@@ -106,6 +107,7 @@ FILES_AND_MESSAGES = {
     "peer address": peers.PeerAddress,
     "peer data changes": readiness.TaskIds,
     "peer failure": peers.PeerFailure,
+    "peer firewall": firewall.FirewallRequest,
     "peer greeting": peers.PeerGreeting,
     "peer hello": peers.PeerHello,
     "raft key file": raftkeys._File,

@@ -171,6 +171,8 @@ class Session:
                     self._tasks.lease.renew(sent_s, response.period_ns / NS)
                 self._measured = frozenset(response.measure)
                 await self._tasks.local_restarts.update(response.restarts_except)
+                if response.node_addresses is not None:
+                    await self._tasks.set_node_addresses(response.node_addresses)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(self._period_s * (1 - HEARTBEAT_EARLY * self._rng.random())):
                         await self._acknowledge.wait()

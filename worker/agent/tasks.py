@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Collection, Iterator
+from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 
@@ -269,6 +269,9 @@ class TaskManager:
                 self._tasks[task_id] = replace(known, reported=True)
                 done.append(self._tasks[task_id])
         await self._storage.save(done)
+
+    async def set_node_addresses(self, addresses: Sequence[str]) -> None:
+        await self._engine.set_node_addresses(addresses)
 
     async def close(self) -> None:
         await self._owner.close()

@@ -127,6 +127,8 @@ class NetworkApi(Protocol):
 
     def network_usage(self) -> NetworkUsage: ...
 
+    async def set_node_addresses(self, addresses: Sequence[str]) -> None: ...
+
     async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None: ...
 
     async def request_status(self, address: str, request: PageRequest) -> int: ...
@@ -220,6 +222,9 @@ class EngineAdapter:
 
     def network_usage(self) -> NetworkUsage:
         return self._networks.network_usage()
+
+    async def set_node_addresses(self, addresses: Sequence[str]) -> None:
+        await self._networks.set_node_addresses(addresses)
 
     async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
         return await self._networks.closed_port(container_id, ports)

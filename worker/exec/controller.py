@@ -79,6 +79,9 @@ class TaskEngine(Protocol):
 
     def network_usage(self) -> NetworkUsage: ...
 
+    async def set_node_addresses(self, addresses: Sequence[str]) -> None:
+        """See `HeartbeatResponse.node_addresses`."""
+
     def http_proxy_usage(self) -> ProxyUsage | None:
         """None on a node that should run no HTTP proxy."""
         ...

@@ -19,6 +19,7 @@ from api.rules.architectures import why_unsupported
 from api.server.routers.background import BackgroundTasks
 from api.server.routers.recovery import Losses
 from api.types.access import ACCESS_PORT, ClientView
+from api.types.firewall import NodeFirewall
 from api.types.site import SiteReport
 from api.types.system import SelfTestResult, StalledPath, SwarmInfo, SystemInfo
 from api.wire.hosts import split_host
@@ -152,9 +153,16 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *firewall.diagnose(
             base_chains, running=about is not None, wanted=reached, has_tunnel=bool(tunnel), not_yet=not_yet
         ),
+        *(await _check_published_ports(client, about) if about is not None else ()),
         *(swarm.diagnose(asking.result()) if asking is not None else ()),
         *(await _check_site(client) if asking is not None and asking.result().nodes else ()),
     ]
+
+
+async def _check_published_ports(client: swarmfacts.DaemonClient, about: SystemInfo) -> list[Finding]:
+    own = await client.get_optional("/debug/firewall", NodeFirewall)
+    nodes = await client.get_optional("/swarm/firewalls", list[NodeFirewall]) if about.swarm.control_available else None
+    return list(firewall.diagnose_published_ports(own or NodeFirewall(), nodes or ()))
 
 
 async def _check_site(client: swarmfacts.DaemonClient) -> list[Finding]:

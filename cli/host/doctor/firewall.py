@@ -13,8 +13,10 @@ from typing import Any
 import msgspec
 
 from api.rules.iptables import WEB_PORTS
+from api.types.firewall import NodeFirewall
 from api.types.wireguard import LINK
 from cli.host.doctor.findings import Finding, fault, ok, warning
+from cli.swarm.common.firewalls import group_filtered
 from worker.engine.networks.firewall.firewalld import ZONE
 from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, OWN, Chain, ForeignChain
 
@@ -115,6 +117,19 @@ def diagnose(
         else:
             findings += _check_input_chain(base_chain, wanted, not_yet, has_tunnel=has_tunnel)
     yield from findings or [ok("firewall", "no other firewall blocks containers or nodes")]
+
+
+def diagnose_published_ports(published: NodeFirewall, nodes: Sequence[NodeFirewall] = ()) -> Iterator[Finding]:
+    """`published`: of this host. `nodes`: all, on a manager. A closed port is often intended, so it is no fault."""
+    if published.error:
+        yield fault(
+            "ports",
+            f"published ports are closed to other machines, because the kernel has refused a rule: {published.error}",
+            "load the modules sch_ingress, cls_bpf, act_mirred, nft_dup_ipv4 and nft_dup_ipv6. To open all published "
+            'ports whatever the firewall allows, set "ports-bypass-firewall": true in daemon.json',
+        )
+    for filtered, text in group_filtered(nodes or [NodeFirewall(node="this host", filtered=published.filtered)]):
+        yield warning("ports", text, f"if it should be, run there: {filtered.command}")
 
 
 def _check_forward_chain(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:

@@ -15,6 +15,7 @@ from api.types.swarm_views import TaskView
 from cli import output
 from cli.consent import DRY_RUN, conclude, confirm
 from cli.progress import show_elapsed_time
+from cli.swarm.common import firewalls
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.times import format_age
@@ -72,6 +73,8 @@ def restore(client: Client, args: argparse.Namespace) -> str:
         output.warn("interrupted: run the same command again to finish the restore")
         raise
     output.print_line(_REHEARSAL if is_rehearsal else _TAKEN_OVER)
+    for line in firewalls.describe(firewalls.read(client)):  # the backup has no rules of the old hosts' firewalls
+        output.print_line(line)
     if failures:
         lines = [f"{name}: {reason}" for name, reason in sorted(failures.items())]
         raise Conflict("\n  ".join(["these services do not run. Remove the causes, and repeat the command:", *lines]))

@@ -264,6 +264,7 @@ _BY_SPEC: Final = _own_in_full(lambda owner, row: row["Spec"].get("Labels") or {
 _BY_SERVICE: Final = _own_in_full(lambda owner, row: _service_labels(owner, row.get("ServiceID") or row["ID"]))
 RULES: Final[dict[str, Rule]] = {
     "GET /_ping": allow_always,
+    "GET /swarm/firewalls": allow_always,
     "GET /swarm/listeners": allow_always,
     "POST /swarm/missing-images": allow_always,
     "GET /info": respond_as_reader,

@@ -8,28 +8,16 @@ from collections.abc import Iterator
 
 import pytest
 
-from lab.paths import TOOLS
 from tests.integration.shoald import NEWEST, Api, running
 from tests.support.doctor import doctor, inside
+from tests.support.firewalls import FILES, ROOT, SET_UP
 from tests.support.waiting import until
 
-FILES = TOOLS / "firewalld"
 pytestmark = [
     pytest.mark.root,
     pytest.mark.skipif(not FILES.exists(), reason="firewalld is not in .tools: run script/bootstrap --test"),
 ]
 
-ROOT = "/run/firewalld-root"
-SET_UP = f"""
-mount -t tmpfs tmpfs /run
-mkdir /run/dbus /run/up /run/work {ROOT}
-mount -t overlay overlay -o lowerdir={FILES},upperdir=/run/up,workdir=/run/work {ROOT}
-for each in dev proc run/dbus; do mkdir -p {ROOT}/$each; mount --rbind /$each {ROOT}/$each; done
-printf 'root:x:0:0::/:\\nmessagebus:x:101:101::/:\\n' >{ROOT}/etc/passwd
-printf 'root:x:0:\\nmessagebus:x:101:\\n' >{ROOT}/etc/group
-printf '%s %s\\n' ip 0 icmp 1 tcp 6 udp 17 dccp 33 gre 47 esp 50 ah 51 ipv6-icmp 58 sctp 132 >{ROOT}/etc/protocols
-chroot {ROOT} dbus-daemon --system --fork --nopidfile
-"""
 SERVE = ("httpd", "-f", "-h", "/etc")
 
 
@@ -77,7 +65,7 @@ def host_with(settings: dict[str, str]) -> Iterator[Host]:
     changes = "".join(
         f"sed -i 's/^{key}=.*/{key}={value}/' {ROOT}/etc/firewalld/firewalld.conf\n" for key, value in settings.items()
     )
-    with running(before=SET_UP + changes) as api:
+    with running(before=f"mount -t tmpfs tmpfs /run\n{SET_UP}{changes}") as api:
         yield Host(api)
 
 
@@ -107,6 +95,8 @@ def test_reloads_restarts_and_new_networks(owner: str) -> None:
             assert not host.reaches("neighbor", "10.99.0.1:9000"), "firewalld still protects the host"
 
         host.start_firewalld()
+        host.firewall_cmd("--add-port 8080/tcp")
+        host.firewall_cmd("--permanent --add-port 8080/tcp")
         until(lambda: host.bridges() == {"shoal0"})
         check()
         assert api.exec("neighbor", "ping", "-c1", "-W1", address)[0] != 0, "containers are still isolated"

@@ -106,6 +106,9 @@ class FakeEngine:
     def network_usage(self) -> NetworkUsage:
         return NetworkUsage()
 
+    async def set_node_addresses(self, addresses: Sequence[str]) -> None:
+        pass
+
     async def announce_departure(self) -> None:
         pass
 

@@ -18,7 +18,7 @@ from api import errors
 from tests.support.waiting import until
 from worker.engine.networks.kernel import nftelements
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended
-from worker.engine.networks.kernel.nft import Context, apply_here, list_here
+from worker.engine.networks.kernel.nft import Context, apply_here, list_here, tokenize
 from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.networks.kernel.sysctls import write_sysctl
 from worker.engine.networks.overlay import loadbalancer
@@ -41,7 +41,7 @@ def listing(whole: str, table: str, *steps, families=("ip",)) -> list[str]:
 
     listed = netns.run_in_new_namespace(work)
     assert listed
-    return loadbalancer.tokenize(listed)
+    return tokenize(listed)
 
 
 STATES: list[dict[str, tuple[str, ...]]] = [
@@ -116,8 +116,8 @@ def test_the_tables_of_the_mesh_are_ones_that_the_kernel_takes() -> None:
 
 
 def test_two_listings_of_one_table_have_the_same_tokens() -> None:
-    assert loadbalancer.tokenize("{ 1 : a, 2 : b }") == loadbalancer.tokenize("{ 2 : b, 1 : a }")
-    assert loadbalancer.tokenize("{ 1 : a }") != loadbalancer.tokenize("{ 1 : b }")
+    assert tokenize("{ 1 : a, 2 : b }") == tokenize("{ 2 : b, 1 : a }")
+    assert tokenize("{ 1 : a }") != tokenize("{ 1 : b }")
 
 
 @pytest.mark.root
@@ -342,6 +342,4 @@ def test_a_large_change_is_one_transaction_and_a_failed_one_changes_nothing() ->
         assert nftelements.read_generation() == start + 1
         return list_here(f"ip {loadbalancer.TABLE}")
 
-    assert loadbalancer.tokenize(netns.run_in_new_namespace(inside)) == listing(
-        loadbalancer.whole_client(many), loadbalancer.TABLE
-    )
+    assert tokenize(netns.run_in_new_namespace(inside)) == listing(loadbalancer.whole_client(many), loadbalancer.TABLE)

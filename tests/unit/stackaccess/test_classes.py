@@ -256,7 +256,13 @@ async def test_every_route_is_refused_for_another_stack_or_shows_what_readers_se
     assert routes.RULES.keys() <= set(every)
     views = (routes.respond_as_reader, routes._BY_SPEC, routes._BY_SERVICE, routes._compose_containers)
     assert {route for route, rule in routes.RULES.items() if rule in views} <= READERS.keys()
-    without_object = {"GET /_ping", "GET /swarm/listeners", "POST /swarm/missing-images", "POST /swarm/plan"}
+    without_object = {
+        "GET /_ping",
+        "GET /swarm/firewalls",
+        "GET /swarm/listeners",
+        "POST /swarm/missing-images",
+        "POST /swarm/plan",
+    }
     without_object |= {"POST /grpc", "POST /session", *(route for route in every if "/distribution/" in route)}
     async with world_in(tmp_path, [Route(*route.split(), None) for route in every]) as world:
         running = spec("blog_web", {"Mode": {"Replicated": {"Replicas": 1}}})

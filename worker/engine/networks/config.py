@@ -54,6 +54,8 @@ class NetworkConfig(msgspec.Struct, frozen=True):
     ip_masq: bool = True
     ip_forward_no_drop: bool = False
     """Where the engine turned IP forwarding on, let packets pass between networks that are not the engine's."""
+    ports_bypass_firewall: bool = False
+    """Other machines reach published ports whatever the host's input rules say, as with dockerd."""
     dns: tuple[str, ...] = ()
     dns_search: tuple[str, ...] = ()
     dns_options: tuple[str, ...] = ()

@@ -14,6 +14,7 @@ from api.errors import Conflict, Forbidden, NotFound, Unavailable
 from api.rules import nodenetworks
 from api.types.dataplane import OverlayChange
 from api.types.endpoint import EndpointSettings
+from api.types.firewall import NodeFirewall
 from api.types.readiness import ClosedPort, Listener, PageRequest
 from api.types.swarm import NetworkSpec
 from api.types.usage import NetworkUsage
@@ -28,7 +29,10 @@ from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.deps import Deps
 from worker.engine.networks.dns.resolver import EmbeddedResolver
 from worker.engine.networks.dns.resolvwatch import ResolverFiles
-from worker.engine.networks.firewall.rules import table_name
+from worker.engine.networks.firewall.gaterules import HostPort
+from worker.engine.networks.firewall.nodeaddresses import NodeAddresses
+from worker.engine.networks.firewall.report import FirewallReport
+from worker.engine.networks.firewall.rules import ANY, table_name
 from worker.engine.networks.httpproxy import logfiles, pagerequest
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 from worker.engine.networks.kernel import listeners
@@ -74,7 +78,11 @@ class NetworkController:
         self._catalog = NetworkStore()
         self._sandbox_store = SandboxStore(self._catalog)
         self._kernel = SandboxKernel(
-            table_name(str(data_root)), self._rule_inputs, exec_root, open_router=self._config.ip_forward_no_drop
+            table_name(str(data_root)),
+            self._rule_inputs,
+            exec_root,
+            open_router=self._config.ip_forward_no_drop,
+            bypass_firewall=self._config.ports_bypass_firewall,
         )
         self._owner = TaskOwner("networks")
         clock = clock or SystemClock()
@@ -124,10 +132,13 @@ class NetworkController:
             data_root / "gate",
             exec_root / "relay",
             http_proxy,
+            self._kernel.rules.gate,
         )
         self._data_plane = DataPlane(
             self._overlays, self._mesh, self._kernel.rules, self._administration.repair_bridges
         )
+        self._node_addresses = NodeAddresses(data_root / "node-addresses", self._kernel.rules.gate)
+        self._firewall_report = FirewallReport(self._kernel.rules.gate)
         self.wireguard = WireGuard(data_root, self._kernel.rules, self._config.peer_port)
         self._data_plane.on_disturbance = self.wireguard.check_now
         self.leave_load_balancers = self._data_plane.leave_load_balancers
@@ -156,6 +167,7 @@ class NetworkController:
         self._config.validate()
         for record in (await self._records.all(model.NETWORKS, NetworkRecord)).values():
             self._catalog.add(record)
+        await self._node_addresses.load()
         await self.wireguard.start_up()
         await self._overlays.start_up(self.prober.restore())
         await self._kernel.port_proxy.adopt_sockets()
@@ -220,10 +232,15 @@ class NetworkController:
         self._attachments.on_update()
         return complete
 
+    async def set_node_addresses(self, addresses: Sequence[str]) -> None:
+        """See `NodeAddresses`."""
+        await self._node_addresses.replace(addresses)
+
     async def forget_swarm(self) -> None:
         """Remove the swarm's networks, after this node has left the swarm."""
         await self.apply(OverlayChange(index=0, complete=True))
         await self._esp.forget()
+        await self.set_node_addresses(())
         for network_id in await self.made_for_swarm():
             await self.unmake(network_id)
 
@@ -272,6 +289,15 @@ class NetworkController:
     async def host_listeners(self) -> list[Listener]:
         """Those of other programs on the host."""
         return await asyncio.to_thread(listeners.listeners_of_other_programs)
+
+    async def describe_firewall(self, mesh_ports: Sequence[str] = ()) -> NodeFirewall:
+        """For this host's published ports, and for `mesh_ports`, as `8080/tcp`. Raises Internal."""
+        ports = {
+            HostPort(port.protocol, port.host_ip, port.host_port) for port in self._published_ports() if not port.direct
+        }
+        for number, _, protocol in (name.partition("/") for name in mesh_ports):
+            ports.add(HostPort(protocol, ANY, int(number)))
+        return await self._firewall_report.describe(ports.union(self._mesh.host_ports()))
 
     @property
     def lag(self) -> int:
@@ -322,6 +348,7 @@ class NetworkController:
             shared_ports=self._mesh.shared_ports(),
             absent_addresses=self._mesh.absent_addresses(),
             narrowest=self.prober.narrowest(),
+            node_addresses_digest=self._node_addresses.digest,
         )
 
     def pending_settings(self) -> list[str]:

@@ -14,6 +14,7 @@ from api.errors import InvalidArgument, ShoalError
 from api.rules import httplabels, publishing
 from api.rules.httplabels import HttpLabels
 from api.rules.httppolicy import REDIRECT
+from api.types.firewall import NodeFirewall
 from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.labels import PORT_CHECK
 from api.types.mountsharing import has_writable_data
@@ -22,6 +23,7 @@ from api.types.servicestatus import ServiceReport
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView
 from cli import output
+from cli.swarm.common import firewalls
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
@@ -68,6 +70,7 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, allows_ref
     errors: dict[str, UrlResponse] = {}
     poll = Poll(WAIT_S)
     read_nodes = cache(partial(client.get, "/nodes", list[NodeView]))
+    read_firewalls = cache(partial(firewalls.read, client))
     data: list[Callable[[], list[Row]]] = []
     urls: list[Callable[[], list[Row]]] = []
     ports: list[Callable[[], list[Row]]] = []
@@ -77,7 +80,7 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, allows_ref
         if has_writable_data(mounts_of(spec)) and not spec.mode.is_job:
             data.append(partial(_data_nodes, client, spec.name, read_nodes))
         if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
-            ports.append(partial(_published_ports, client, spec.name))
+            ports.append(partial(_published_ports, client, spec.name, read_firewalls))
             if is_changed and replicas_of(spec, None) and not spec.mode.is_job:
                 ports.append(partial(_closed_ports, client, spec.name))
         if httplabels.routes(spec.labels):
@@ -229,8 +232,10 @@ def _describe_certificate(certificate: CertificateReport) -> str:
     return f"{what}: {reason}. See shoal http"
 
 
-def _published_ports(client: Client, service: str) -> list[Row]:
-    return list(_describe_ports(client.get(service_path(service), ServiceView)))
+def _published_ports(client: Client, service: str, read_firewalls: Callable[[], list[NodeFirewall]]) -> list[Row]:
+    view = client.get(service_path(service), ServiceView)
+    names = {f"{port.get('PublishedPort', 0)}/{port.get('Protocol', 'tcp')}" for port in view.endpoint.ports or ()}
+    return [*_describe_ports(view), *((service, line) for line in firewalls.describe(read_firewalls(), names))]
 
 
 def _describe_ports(view: ServiceView) -> Iterator[tuple[str, str]]:

@@ -85,15 +85,15 @@ def describe_outage(
 
 
 def describe_opened_ports(before: ServiceSpec | None, after: ServiceSpec) -> Iterator[str]:
-    """An indented line for the ports that other machines can reach from now on. As with Docker, their packets do not
-    pass the host's rules for incoming connections, and files from development often publish a database."""
+    """An indented line for the ports that other machines can reach from now on. Many hosts have no firewall, and files
+    from development often publish a database."""
     known = set(_list_open_ports(before)) if before is not None else set()
     by_place: dict[str, list[str]] = {}
     for name, place in _list_open_ports(after):
         if (name, place) not in known:
             by_place.setdefault(place, []).append(name)
     for place, names in by_place.items():
-        yield f"    port {_format_names(names)} will be open on {place}, whatever ufw says"
+        yield f"    port {_format_names(names)} will be open on {place}, unless a firewall closes it"
 
 
 def _list_open_ports(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
@@ -103,8 +103,6 @@ def _list_open_ports(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
         if address and publishing.is_loopback(address):
             continue
         mesh = "" if port.on_host else spec.labels.get(MESH, "")
-        if mesh == "proxy" and port.protocol in ("", "tcp"):
-            continue  # a process of the host accepts these connections, so its firewall applies
         place = "the nodes of its tasks" if port.on_host or mesh == "local" else "every node"
         if address and not publishing.is_everywhere(address):
             place = f"{address} of {place}"

@@ -238,4 +238,4 @@ def test_a_single_replica_that_listens_is_down_without_any_address(keys, is_down
 def test_a_newly_published_port_is_named_as_open(before, after, place):
     old = service_with({"ports": [before]}).spec if before else None
     lines = list(plantext.describe_opened_ports(old, service_with({"ports": [after]}).spec))
-    assert lines == ([f"    port 8080 will be open on {place}, whatever ufw says"] if place else [])
+    assert lines == ([f"    port 8080 will be open on {place}, unless a firewall closes it"] if place else [])

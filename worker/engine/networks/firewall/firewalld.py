@@ -72,6 +72,15 @@ class Firewalld:
             return True
 
 
+async def zone_of(link: str) -> str:
+    """The zone that decides on packets from this interface; empty unless firewalld runs. Raises Internal."""
+    async with _connect() as bus:
+        if bus is None:
+            return ""
+        (chosen,) = await bus.call(_ZONES, "getZoneOfInterface", "s", link)
+        return str(chosen or (await bus.call(_MAIN, "getDefaultZone"))[0])
+
+
 async def remove() -> None:
     """Take deleted bridges out of the zone. If it is empty then, remove zone and policy from the permanent
     configuration. The running firewalld drops them at its next reload. Raises Internal."""

@@ -124,11 +124,14 @@ class Firewalls:
         log.info("updated our chain in another program's firewall chain='%s %s'", foreign_chain.address, self._own)
 
 
-async def remove_own_chains(table: str) -> None:
-    """Take a stopped daemon out of the other firewalls. `table`: the name of its own table. A failure is logged."""
+async def remove_own_chains(table: str) -> frozenset[str]:
+    """Take a stopped daemon out of the other firewalls. `table`: the name of its own table. A failure is logged.
+    Returns `Firewalls.deciding`."""
     nft, pool = Nft(), Pool("rules", 1)
     try:
-        await Firewalls(foreignrules.own_chain_name(table), nft, pool).update_chains([], in_zone=False)
+        firewalls = Firewalls(foreignrules.own_chain_name(table), nft, pool)
+        await firewalls.update_chains([], in_zone=False)
+        return firewalls.deciding
     finally:
         await nft.close()
         pool.close()
@@ -151,12 +154,12 @@ def _read_legacy_states() -> dict[ForeignChain, bytes]:
 
 
 def _list_foreign_bridges(ours: set[str]) -> list[str]:
-    return foreignrules.find_foreign_bridges(all_links(), ours, _read_gateway_links())
+    return foreignrules.find_foreign_bridges(all_links(), ours, read_gateway_links())
 
 
 def outward_bridges() -> list[str]:
     """See `foreignrules.find_uplink_bridges`. Blocking."""
-    return foreignrules.find_uplink_bridges(all_links(), _read_gateway_links())
+    return foreignrules.find_uplink_bridges(all_links(), read_gateway_links())
 
 
 def uplinks_without_forwarding() -> list[str]:
@@ -167,7 +170,7 @@ def uplinks_without_forwarding() -> list[str]:
     return sorted(link for link in uplinks if find_differing({f"ipv4/conf/{link}/forwarding": "1"}))
 
 
-def _read_gateway_links() -> set[str]:
+def read_gateway_links() -> set[str]:
     return foreignrules.parse_gateway_links(
         *(path.read_text() if path.exists() else "" for path in (_ROUTES, _ROUTES6))
     )

@@ -19,6 +19,8 @@ from api.errors import Internal
 from base.offload import Pool
 from worker.engine.networks.firewall import foreignrules, rules
 from worker.engine.networks.firewall.foreign import Firewalls, outward_bridges
+from worker.engine.networks.firewall.gate import CONTAINERS, Gate
+from worker.engine.networks.firewall.gaterules import HostPort
 from worker.engine.networks.firewall.rules import IPV4, IPV6, Element, Family
 from worker.engine.networks.firewall.watch import Change
 from worker.engine.networks.kernel import links6, sysctls
@@ -54,11 +56,13 @@ class HostRules:
         forwarding: Forwarding,
         *,
         open_router: bool,
+        bypass_firewall: bool,
     ) -> None:
         """
         Args:
             wanted: returns the present networks with a bridge, and all published ports.
             open_router: packets between other networks may pass, also where this daemon turned forwarding on.
+            bypass_firewall: published ports do not obey the host's firewall.
         """
         self.table = table
         self._wanted = wanted
@@ -67,6 +71,7 @@ class HostRules:
         self._nft = Nft()
         self._pool = Pool("rules", 1)
         self._firewalls = Firewalls(foreignrules.own_chain_name(table), self._nft, self._pool)
+        self.gate = Gate(table, self._nft, self._pool, is_enabled=not bypass_firewall)
         self._families: tuple[Family, ...] = (IPV4,)
         """Families with a table. A new daemon finds a table for IPv6 by its records and notes: only a daemon with a
         record of an IPv6 network has written such a table."""
@@ -116,6 +121,7 @@ class HostRules:
 
     async def _sync_rules(self, outward: dict[Family, list[str]], without: Sequence[PublishedPort]) -> None:
         """Add and delete elements if the chains can stay, else replace all rules in one transaction."""
+        await self.gate.set_bridges(record.bridge for record in self._wanted()[0])
         networks = self._wanted()[0]
         needed = _needed_families(networks)
         wanted: dict[Family, Written] = {}
@@ -155,6 +161,9 @@ class HostRules:
         return True
 
     async def _replace_tables(self, wanted: dict[Family, Written], without: Sequence[PublishedPort]) -> None:
+        # Whatever has removed these tables may have removed the gate's too, and that must be back first.
+        await self.gate.add_ports(CONTAINERS, _host_ports(self._wanted()[1]))
+        await self.gate.check()
         published = self._wanted()[1]  # at the last moment: a port that is published meanwhile must not get lost
         ports = [port for port in published if port not in without and rules.family_of(port) in wanted]
         texts = [rules.remove_table(self.table, family) for family in self._families if family not in wanted]
@@ -183,6 +192,7 @@ class HostRules:
 
     async def publish(self, ports: Sequence[PublishedPort]) -> None:
         """Lead these ports to their containers. `wanted` contains them already."""
+        await self.gate.add_ports(CONTAINERS, _host_ports(ports))
         await self._change_elements(rules.publish(self.table, ports))
         self._ports.update(ports)
 
@@ -190,6 +200,7 @@ class HostRules:
         """Idempotent."""
         await self._change_elements(rules.unpublish(self.table, ports), without=ports)
         self._ports.difference_update(ports)
+        await self.gate.remove_ports(CONTAINERS, _host_ports(ports))
 
     async def _change_elements(self, commands: str, *, without: Sequence[PublishedPort] = ()) -> None:
         """Add or delete elements. If another program has flushed the table (restart of a firewall service), write the
@@ -199,7 +210,9 @@ class HostRules:
 
     def needs_check_after(self, change: Change) -> bool:
         """Whether a change calls for a check at once. The regular check finds additions to our own tables."""
-        return change.table in _THEIRS or (change.deleted and change.table.startswith("shoal_"))
+        if change.table.startswith("shoal_"):
+            return change.deleted
+        return change.table in _THEIRS or change.is_chain
 
     @property
     def needs_polling(self) -> bool:
@@ -268,6 +281,10 @@ class HostRules:
             odd = set(map(_normalize_element, elements - wanted)) ^ set(map(_normalize_element, wanted - elements))
             differences |= {(f"{family.word} {name} {text}", "", "") for name, text in odd}
         return differences
+
+
+def _host_ports(ports: Sequence[PublishedPort]) -> list[HostPort]:
+    return [HostPort(port.protocol, port.host_ip, port.host_port) for port in ports if not port.direct]
 
 
 def _chains_by_family(written: dict[Family, Written]) -> dict[Family, str]:

@@ -214,25 +214,25 @@ def render_chains(
         outward: bridges by which the host reaches its neighbours, if packets between other networks are to be dropped.
     """
     if family is IPV4:
-        special = _render_chain("guard", "type filter hook prerouting priority -300; policy accept;", _guard_rules())
+        special = render_chain("guard", "type filter hook prerouting priority -300; policy accept;", _guard_rules())
     else:
-        special = _render_chain("refuse", "type filter hook output priority 0; policy accept;", _refuse_rules())
+        special = render_chain("refuse", "type filter hook output priority 0; policy accept;", _refuse_rules())
     return "\n".join(
         (
             remove_table(table, family),
             f"table {family.word} {table} {{",
             *_render_sets(family),
-            _render_chain("publish", "", _publish_rules(family)),
+            render_chain("publish", "", _publish_rules(family)),
             special,
-            _render_chain(
+            render_chain(
                 "prerouting", "type nat hook prerouting priority -100; policy accept;", _prerouting_rules(family)
             ),
-            _render_chain("output", "type nat hook output priority -100; policy accept;", _output_rules(family)),
-            _render_chain(
+            render_chain("output", "type nat hook output priority -100; policy accept;", _output_rules(family)),
+            render_chain(
                 "postrouting", "type nat hook postrouting priority 100; policy accept;", _source_rules(bridges, family)
             ),
-            _render_chain("within", "", _intra_bridge_rules()),
-            _render_chain(
+            render_chain("within", "", _intra_bridge_rules()),
+            render_chain(
                 "forward",
                 "type filter hook forward priority 0; policy accept;",
                 (*_forward_rules(family), *(_stranger_rules(outward) if outward is not None else ())),
@@ -240,6 +240,12 @@ def render_chains(
             "}",
         )
     )
+
+
+def render_forwarding_filter(table: str, family: Family, outward: Collection[str]) -> str:
+    """Replaces the table with one that only keeps the host from being a router. `outward`: see `render_chains`."""
+    chain = render_chain("forward", "type filter hook forward priority 0; policy accept;", _stranger_rules(outward))
+    return "\n".join((remove_table(table, family), f"table {family.word} {table} {{", chain, "}"))
 
 
 def bridge_set_elements(bridges: Iterable[BridgeRules], family: Family = IPV4) -> frozenset[Element]:
@@ -284,7 +290,7 @@ def _subnet_bounds(subnet: str) -> tuple[int, int, str]:
     return int(network.network_address), -int(network.broadcast_address), subnet
 
 
-def _render_chain(name: str, head: str, rules: Iterable[str]) -> str:
+def render_chain(name: str, head: str, rules: Iterable[str]) -> str:
     return "\n".join((f"  chain {name} {{", *([f"    {head}"] if head else ()), *(f"    {r}" for r in rules), "  }"))
 
 
@@ -401,10 +407,10 @@ def resolver_table(udp_port: int, tcp_port: int, gateway: str = "") -> str:
         ]
 
     chains = [
-        _render_chain("output", "type nat hook output priority -100; policy accept;", redirects("127.0.0.11", gateway))
+        render_chain("output", "type nat hook output priority -100; policy accept;", redirects("127.0.0.11", gateway))
     ]
     if gateway:
         chains.append(
-            _render_chain("prerouting", "type nat hook prerouting priority -100; policy accept;", redirects(gateway))
+            render_chain("prerouting", "type nat hook prerouting priority -100; policy accept;", redirects(gateway))
         )
     return "\n".join((remove_table(RESOLVER_TABLE), f"table ip {RESOLVER_TABLE} {{", *chains, "}"))

@@ -21,6 +21,7 @@ _DELETIONS = {2, 5, 8, 14}
 """NFT_MSG_DELTABLE, DELCHAIN, DELRULE, DELSETELEM."""
 _ADDITIONS = {3, 6}
 """NFT_MSG_NEWCHAIN (also of a changed policy), NEWRULE."""
+_CHAINS = {3, 5}
 _TABLE = 1
 """The attribute with the table's name, in all of these messages."""
 _END, _AUTHOR = 15, 3
@@ -35,6 +36,8 @@ class Change(msgspec.Struct, frozen=True):
     table: str
     deleted: bool
     """Something was taken away; else a chain or rule was added."""
+    is_chain: bool = False
+    """A chain has come or gone, and so perhaps a firewall."""
 
 
 class Commit(msgspec.Struct, frozen=True):
@@ -51,7 +54,8 @@ def parse_changes(data: bytes) -> Iterator[Change | Commit]:
             if kind & 0xFF == _END:
                 yield Commit(about.get(_AUTHOR, b"").rstrip(b"\0") == THREAD_NAME)
             else:
-                yield Change(about.get(_TABLE, b"").rstrip(b"\0").decode(errors="replace"), kind & 0xFF in _DELETIONS)
+                table = about.get(_TABLE, b"").rstrip(b"\0").decode(errors="replace")
+                yield Change(table, kind & 0xFF in _DELETIONS, kind & 0xFF in _CHAINS)
 
 
 class RuleWatcher:

@@ -1,4 +1,4 @@
-"""Notices that another program has removed an IPv4 address of the host, or changed its IP forwarding.
+"""Notices that another program has added or removed an IPv4 address of the host, or changed its IP forwarding.
 
 Source: include/uapi/linux/{rtnetlink,netconf}.h.
 """
@@ -13,7 +13,7 @@ from worker.engine.networks.kernel.netlink import parse_attributes
 
 _GROUPS = (5, 24, 25)
 """RTNLGRP_IPV4_IFADDR, RTNLGRP_IPV4_NETCONF, RTNLGRP_IPV6_NETCONF."""
-_RTM_DELADDR, _RTM_NEWNETCONF = 21, 80
+_RTM_NEWADDR, _RTM_DELADDR, _RTM_NEWNETCONF = 20, 21, 80
 _NETCONF_HEADER_BYTES = 20
 _NETCONFA_IFINDEX, _ALL_LINKS = 1, b"\xff\xff\xff\xff"
 
@@ -56,4 +56,4 @@ def _is_relevant(message: bytes) -> bool:
     kind = memoryview(message)[4:6].cast("H")[0]
     if kind == _RTM_NEWNETCONF:  # each new link of a container has such events too
         return parse_attributes(message[_NETCONF_HEADER_BYTES:]).get(_NETCONFA_IFINDEX) == _ALL_LINKS
-    return kind == _RTM_DELADDR
+    return kind in (_RTM_NEWADDR, _RTM_DELADDR)

@@ -20,6 +20,7 @@ from base.offload import Pool
 from worker.engine.networks.kernel import nfthelper
 from worker.engine.networks.kernel.nfthelper import receive_frame, send_frame
 from worker.engine.networks.kernel.nftsplit import split_in_half
+from worker.engine.syscalls import netns
 
 RESPONSE_S = 120
 """A helper that takes longer for one transaction is replaced."""
@@ -195,12 +196,13 @@ def list_names_here() -> set[str]:
         return {line.split()[2] for line in context.run("list tables").splitlines() if line.startswith("table ")}
 
 
-def remove_here(name: str) -> None:
-    """Delete the tables with this name in all families, in the calling thread's namespace. Blocking. Idempotent."""
+def remove_here(name: str, *, then: str = "") -> None:
+    """Delete the tables with this name in all families, in the calling thread's namespace. Blocking. Idempotent.
+    `then`: further commands of the same transaction."""
     with Context() as context:
         tables = [line for line in context.run("list tables").splitlines() if line.split()[-1:] == [name]]
-        if tables:
-            context.run("\n".join(f"delete {table}" for table in tables))
+        if tables or then:
+            context.run("\n".join((*(f"delete {table}" for table in tables), then)))
 
 
 def apply_here(commands: str) -> None:
@@ -216,3 +218,21 @@ def list_here(*tables: str) -> str:
             return "".join(context.run(f"list table {table}") for table in tables)
         except Internal:
             return ""
+
+
+def is_as_written(commands: str, *tables: str) -> bool:
+    """Whether the tables in the calling thread's namespace are what `commands` make of them. Blocking.
+
+    The kernel lists rules in other words than we write, so the expected listing is made in a new namespace.
+    """
+
+    def list_expected() -> str:
+        apply_here(commands)
+        return list_here(*tables)
+
+    return tokenize(list_here(*tables)) == tokenize(netns.run_in_new_namespace(list_expected))
+
+
+def tokenize(listing: str) -> list[str]:
+    """Two listings of equal tables give the same result, whatever the order of elements."""
+    return sorted(listing.replace(",", " ").split())

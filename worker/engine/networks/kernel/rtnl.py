@@ -148,7 +148,7 @@ class RouteSocket:
     def close(self) -> None:
         self._socket.close()
 
-    def _request(self, kind: int, flags: int, body: bytes, what: str, *, gone: int = 0) -> bytes:
+    def request(self, kind: int, flags: int, body: bytes, what: str, *, gone: int = 0) -> bytes:
         """Send one request and wait for its acknowledgement; returns the responses before that. Raises OSError with the
         kernel's errno, unless that is `gone`: the errno for an object that no longer exists."""
         self._sequence += 1
@@ -174,13 +174,13 @@ class RouteSocket:
             _link_header() + _text_attribute(_IFLA_IFNAME, name) + (_number_attribute(_IFLA_MTU, mtu) if mtu else b"")
         )
         body += encode_attribute(_IFLA_LINKINFO | NESTED, _text_attribute(_INFO_KIND, kind))
-        self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add {kind} {name}")
+        self.request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add {kind} {name}")
 
     def add_vlan(self, name: str, *, parent: int, number: int) -> None:
         """Add a VLAN of another link."""
         body = _link_header() + _text_attribute(_IFLA_IFNAME, name) + _number_attribute(_IFLA_LINK, parent)
         body += _link_info("vlan", encode_attribute(_VLAN_ID, struct.pack("=H", number)))
-        self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add vlan {name}")
+        self.request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add vlan {name}")
 
     def add_vxlan(self, name: str, *, vni: int, port: int, ipv6: bool, namespace: int) -> None:
         """Add a VXLAN link to the namespace of the descriptor. Its UDP packets use this socket's namespace, over IPv6
@@ -190,30 +190,30 @@ class RouteSocket:
         if ipv6:
             data += encode_attribute(_VXLAN_LOCAL6, bytes(16))
         body = _link_header() + _text_attribute(_IFLA_IFNAME, name) + _number_attribute(_IFLA_NET_NS_FD, namespace)
-        self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body + _link_info("vxlan", data), f"add vxlan {vni}")
+        self.request(_NEWLINK, _CREATE | _EXCLUSIVE, body + _link_info("vxlan", data), f"add vxlan {vni}")
 
     def vxlan_learning(self, index: int, *, on: bool) -> None:
         """Set whether a VXLAN link learns the host of a MAC address from received packets. Entries never expire."""
         data = encode_attribute(_VXLAN_LEARNING, bytes((on,))) + _number_attribute(_VXLAN_AGEING, _NEVER_S)
-        self._request(_NEWLINK, 0, _link_header(0, index) + _link_info("vxlan", data), f"learning of link {index}")
+        self.request(_NEWLINK, 0, _link_header(0, index) + _link_info("vxlan", data), f"learning of link {index}")
 
     def disable_snooping(self, index: int) -> None:
         """Make a bridge send multicast frames to all ports."""
         body = _link_header(0, index) + _link_info("bridge", encode_attribute(_BRIDGE_SNOOPING, b"\0"))
-        self._request(_NEWLINK, 0, body, f"multicast snooping of link {index}")
+        self.request(_NEWLINK, 0, body, f"multicast snooping of link {index}")
 
     def set_master(self, index: int, master: int) -> None:
         """Make a link a port of a bridge."""
-        self._request(
+        self.request(
             _SETLINK, 0, _link_header(0, index) + _number_attribute(_IFLA_MASTER, master), f"master of link {index}"
         )
 
     def set_mtu(self, index: int, mtu: int) -> None:
-        self._request(_SETLINK, 0, _link_header(0, index) + _number_attribute(_IFLA_MTU, mtu), f"MTU of link {index}")
+        self.request(_SETLINK, 0, _link_header(0, index) + _number_attribute(_IFLA_MTU, mtu), f"MTU of link {index}")
 
     def remove_link(self, index: int) -> None:
         """With the other end of a pair. Idempotent."""
-        self._request(_DELLINK, 0, _link_header(0, index), f"remove link {index}", gone=errno.ENODEV)
+        self.request(_DELLINK, 0, _link_header(0, index), f"remove link {index}", gone=errno.ENODEV)
 
     def remove_links(self, indexes: Collection[int]) -> None:
         """Remove links that belong to no hardware. For each removal the kernel waits until nobody uses the links any
@@ -224,10 +224,10 @@ class RouteSocket:
             return
         group = _number_attribute(_IFLA_GROUP, _GROUP_MIN | secrets.randbits(30))
         for index in indexes:
-            self._request(
+            self.request(
                 _SETLINK, 0, _link_header(0, index) + group, f"choose link {index} for removal", gone=errno.ENODEV
             )
-        self._request(_DELLINK, 0, _link_header() + group, f"remove {len(indexes)} links", gone=errno.ENODEV)
+        self.request(_DELLINK, 0, _link_header() + group, f"remove {len(indexes)} links", gone=errno.ENODEV)
 
     def kind_of(self, index: int) -> str:
         """The kind of a link; empty for a hardware device."""
@@ -281,7 +281,7 @@ class RouteSocket:
 
     def name_owner(self, index: int, owner: str) -> None:
         """Store the owner of a link as the link's alias, which `ip link` shows."""
-        self._request(
+        self.request(
             _SETLINK,
             0,
             _link_header(0, index) + _text_attribute(_IFLA_IFALIAS, owner),
@@ -300,10 +300,10 @@ class RouteSocket:
         its addresses.
         """
         body = _link_header(0, index) + encode_attribute(_IFLA_ADDRESS, self._link_attributes(index)[_IFLA_ADDRESS])
-        self._request(_SETLINK, 0, body, f"set the address of link {index}")
+        self.request(_SETLINK, 0, body, f"set the address of link {index}")
 
     def _link_attributes(self, index: int) -> dict[int, bytes]:
-        reply = self._request(_GETLINK, 0, _link_header(0, index), f"look at link {index}")
+        reply = self.request(_GETLINK, 0, _link_header(0, index), f"look at link {index}")
         return parse_attributes(reply[len(_link_header()) :])
 
     def add_veth(self, name: str, *, peer: str, peer_mac: str, peer_netns: int, master: int, mtu: int) -> None:
@@ -322,7 +322,7 @@ class RouteSocket:
             + _number_attribute(_IFLA_MASTER, master)
             + _link_info("veth", encode_attribute(_VETH_PEER, inside))
         )
-        self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add veth {name}")
+        self.request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add veth {name}")
 
     def add_macvlan(self, name: str, *, parent: int, mode: int, mac: str, namespace: int, mtu: int = 0) -> None:
         """Add a macvlan link on `parent`. The new link is in the namespace of the descriptor. An `mtu` of 0 takes the
@@ -336,7 +336,7 @@ class RouteSocket:
             + _number_attribute(_IFLA_NET_NS_FD, namespace)
             + _link_info("macvlan", _number_attribute(_MACVLAN_MODE, mode))
         )
-        self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add macvlan {name}")
+        self.request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add macvlan {name}")
 
     def enable_hairpin(self, index: int) -> None:
         """Let a bridge port send frames back to where they came from."""
@@ -350,17 +350,17 @@ class RouteSocket:
         """Tell a bridge that only this MAC address is behind a port. This replaces a learnt entry, and frames for
         unknown addresses no longer go to the port."""
         entry = _encode_neighbour(socket.AF_BRIDGE, index, _MASTER, None, mac, state=_NO_ARP)
-        self._request(_NEWNEIGH, _CREATE | _REPLACE, entry, f"forwarding of {mac} to port {index}")
+        self.request(_NEWNEIGH, _CREATE | _REPLACE, entry, f"forwarding of {mac} to port {index}")
         self._set_port_option(index, _BRPORT_UNICAST_FLOOD, b"\0", f"flooding of link {index}")
 
     def _set_port_option(self, index: int, kind: int, value: bytes, what: str) -> None:
         body = _link_header(socket.AF_BRIDGE, index) + encode_attribute(
             _IFLA_PROTINFO | NESTED, encode_attribute(kind, value)
         )
-        self._request(_SETLINK, 0, body, what)
+        self.request(_SETLINK, 0, body, what)
 
     def set_up(self, index: int) -> None:
-        self._request(_NEWLINK, 0, _link_header(0, index, _IFF_UP, _IFF_UP), f"set link {index} up")
+        self.request(_NEWLINK, 0, _link_header(0, index, _IFF_UP, _IFF_UP), f"set link {index} up")
 
     def refresh_carrier(self, index: int) -> None:
         """Make the kernel notice a link's new carrier at once. Otherwise the kernel notices a moment later and drops
@@ -376,12 +376,12 @@ class RouteSocket:
             + encode_attribute(_IFA_ADDRESS, interface.ip.packed)
             + encode_attribute(_IFA_BROADCAST, interface.network.broadcast_address.packed)
         )
-        self._request(_NEWADDR, _CREATE | _EXCLUSIVE, body, f"add address {interface}")
+        self.request(_NEWADDR, _CREATE | _EXCLUSIVE, body, f"add address {interface}")
 
     def remove_address(self, index: int, address: ipaddress.IPv4Interface | ipaddress.IPv6Interface) -> None:
         family = socket.AF_INET if address.version == 4 else socket.AF_INET6
         body = struct.pack("=BBBBi", family, address.network.prefixlen, 0, _SCOPE_UNIVERSE, index)
-        self._request(_DELADDR, 0, body + encode_attribute(_IFA_LOCAL, address.ip.packed), f"remove address {address}")
+        self.request(_DELADDR, 0, body + encode_attribute(_IFA_LOCAL, address.ip.packed), f"remove address {address}")
 
     def add_address6(self, index: int, address: str, prefix_len: int) -> None:
         """Add an IPv6 address without duplicate address detection, so that it can be used at once. Idempotent."""
@@ -392,13 +392,13 @@ class RouteSocket:
             + encode_attribute(_IFA_ADDRESS, packed)
             + _number_attribute(_IFA_FLAGS, _NO_DETECTION)
         )
-        self._request(_NEWADDR, _CREATE | _REPLACE, body, f"add address {address}/{prefix_len}")
+        self.request(_NEWADDR, _CREATE | _REPLACE, body, f"add address {address}/{prefix_len}")
 
     def set_neighbour(self, index: int, address: str, mac: str) -> None:
         """Set a permanent neighbour entry."""
         parsed = ipaddress.ip_address(address)
         body = _encode_neighbour(_family_of(parsed), index, 0, parsed, mac)
-        self._request(_NEWNEIGH, _CREATE | _REPLACE, body, f"neighbour {address}")
+        self.request(_NEWNEIGH, _CREATE | _REPLACE, body, f"neighbour {address}")
 
     def list_neighbours(self, index: int, family: int) -> list[Neighbour]:
         """The complete entries of a link's table for AF_INET or AF_INET6; for AF_BRIDGE, its forwarding table."""
@@ -415,19 +415,19 @@ class RouteSocket:
         """Idempotent."""
         parsed = ipaddress.ip_address(address)
         body = _encode_neighbour(_family_of(parsed), index, 0, parsed, "")
-        self._request(_DELNEIGH, 0, body, f"remove neighbour {address}", gone=errno.ENOENT)
+        self.request(_DELNEIGH, 0, body, f"remove neighbour {address}", gone=errno.ENOENT)
 
     def set_forwarding(self, index: int, mac: str, node: str, *, permanent: bool = True) -> None:
         """Let a VXLAN link send frames for `mac` to `node`; replaces an earlier entry of `mac`. A link that learns
         updates only entries that are not permanent."""
         state = _PERMANENT if permanent else _REACHABLE
         body = _encode_neighbour(socket.AF_BRIDGE, index, _SELF, ipaddress.ip_address(node), mac, state)
-        self._request(_NEWNEIGH, _CREATE | _REPLACE, body, f"forwarding of {mac} to {node}")
+        self.request(_NEWNEIGH, _CREATE | _REPLACE, body, f"forwarding of {mac} to {node}")
 
     def delete_forwarding(self, index: int, mac: str) -> None:
         """Idempotent."""
         body = _encode_neighbour(socket.AF_BRIDGE, index, _SELF, None, mac)
-        self._request(_DELNEIGH, 0, body, f"remove forwarding of {mac}", gone=errno.ENOENT)
+        self.request(_DELNEIGH, 0, body, f"remove forwarding of {mac}", gone=errno.ENOENT)
 
     def set_route(self, subnet: str, gateway: str) -> None:
         """Add or replace an IPv4 route."""
@@ -437,17 +437,17 @@ class RouteSocket:
             + encode_attribute(_RTA_DST, network.network_address.packed)
             + encode_attribute(_RTA_GATEWAY, ipaddress.IPv4Address(gateway).packed)
         )
-        self._request(_NEWROUTE, _CREATE | _REPLACE, body, f"route to {subnet} by {gateway}")
+        self.request(_NEWROUTE, _CREATE | _REPLACE, body, f"route to {subnet} by {gateway}")
 
     def default_route(self, gateway: str) -> None:
         """Add or replace the IPv4 default route."""
         body = _route_header(socket.AF_INET) + encode_attribute(_RTA_GATEWAY, ipaddress.IPv4Address(gateway).packed)
-        self._request(_NEWROUTE, _CREATE | _REPLACE, body, f"default route by {gateway}")
+        self.request(_NEWROUTE, _CREATE | _REPLACE, body, f"default route by {gateway}")
 
     def delete_default_route(self) -> None:
         """Of IPv4. Idempotent."""
         body = struct.pack("=BBBBBBBBI", socket.AF_INET, 0, 0, 0, _TABLE_MAIN, 0, _SCOPE_NOWHERE, 0, 0)
-        self._request(_DELROUTE, 0, body, "remove the default route", gone=errno.ESRCH)
+        self.request(_DELROUTE, 0, body, "remove the default route", gone=errno.ESRCH)
 
     def default_route6(self, index: int, gateway: str) -> None:
         """Add or replace the IPv6 default route: by `gateway` on the link."""
@@ -456,4 +456,4 @@ class RouteSocket:
             + encode_attribute(_RTA_GATEWAY, ipaddress.IPv6Address(gateway).packed)
             + _number_attribute(_RTA_OUT, index)
         )
-        self._request(_NEWROUTE, _CREATE | _REPLACE, body, f"default route by {gateway}")
+        self.request(_NEWROUTE, _CREATE | _REPLACE, body, f"default route by {gateway}")

@@ -51,12 +51,13 @@ class DataPlane:
         """`bridges`: repairs the host's bridges, and says what was wrong."""
         self.has_managers: Callable[[], bool] = lambda: True
         self.on_disturbance: Callable[[], None] = lambda: None
-        self._host_parts = {"bridges": bridges, "kernel settings": rules.restore_settings}
+        self._host_parts = {"bridges": bridges, "kernel settings": rules.restore_settings, "firewall": rules.gate.check}
         self._overlays = overlays
         self._mesh = mesh
         self._rules = rules
         self._disturbed = asyncio.Event()
-        self._guard = RuleWatcher(self._disturbed.set, rules.needs_check_after)
+        self._rules_changed = asyncio.Event()
+        self._guard = RuleWatcher(self._notice_changed_rules, rules.needs_check_after)
         mesh.disturbed = self._disturbed.set
         self._owner = TaskOwner("data-plane")
         self._nodes: Mapping[str, Reachability] = {}
@@ -73,6 +74,7 @@ class DataPlane:
             log.warning("deleted rules are found by the regular check only error=%s", error)
         self._owner.supervise(self._check_periodically, name="reconciler", on_failure=OnFailure.RESTART)
         self._owner.supervise(self._watch_host, name="firewalls", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._follow_firewall, name="firewall-gate", on_failure=OnFailure.RESTART)
         self._owner.supervise(self._learn_periodically, name="learning", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
@@ -139,7 +141,7 @@ class DataPlane:
         return wrong
 
     async def _watch_host(self) -> None:
-        """Wait for removed addresses and reset settings, and poll the firewalls that don't report changes."""
+        """Wait for changed addresses and reset settings, and poll the firewalls that don't report changes."""
         with contextlib.closing(HostEvents()) as events:
             while True:
                 if await events.wait(LOOK_S if self._rules.needs_polling else LOOK_IDLE_S):
@@ -148,7 +150,20 @@ class DataPlane:
                         with contextlib.suppress(ShoalError, OSError):  # the regular check reports it
                             await self._repair_part(name, part)
                 if self._rules.has_legacy_changed():
-                    self._disturbed.set()
+                    self._notice_changed_rules()
+
+    def _notice_changed_rules(self) -> None:
+        self._rules_changed.set()
+        self._disturbed.set()
+
+    async def _follow_firewall(self) -> None:
+        """Apart from the other repairs, which wait for a starting firewalld. The ports would stay open meanwhile."""
+        while True:
+            await self._rules_changed.wait()
+            await asyncio.sleep(SETTLE_S)
+            self._rules_changed.clear()
+            with contextlib.suppress(ShoalError, OSError):  # the regular check reports it
+                await self._rules.gate.check()
 
     async def _learn_periodically(self) -> None:
         learning, outdated_s = False, 0.0

@@ -30,6 +30,8 @@ from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from base.offload import Pool
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks import model
+from worker.engine.networks.firewall.gate import MESH, Gate
+from worker.engine.networks.firewall.gaterules import HostPort
 from worker.engine.networks.firewall.rules import ANY, ANY6
 from worker.engine.networks.httpproxy.supervisor import Assignment, HttpProxy
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended, forget_udp, forget_unanswered
@@ -39,7 +41,7 @@ from worker.engine.networks.kernel.sysctls import write_sysctl
 from worker.engine.networks.listenaddresses import HostAddresses, find_absent, listen_address, listener_number
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import loadbalancer
-from worker.engine.networks.overlay.meshplan import MeshPlan, gateway_bridge_address, udp_gone, udp_opened
+from worker.engine.networks.overlay.meshplan import MeshPlan, gateway_bridge_address, host_port_of, udp_gone, udp_opened
 from worker.engine.networks.overlay.overlap import OverlapRules
 from worker.engine.networks.overlay.porttable import PortTable
 from worker.engine.networks.overlay.state import OverlayState, addresses_on_silent_nodes
@@ -71,6 +73,7 @@ class Ingress:
         directory: Path,
         relays: Path,
         http_proxy: HttpProxy,
+        gate: Gate,
     ) -> None:
         """
         Args:
@@ -87,6 +90,7 @@ class Ingress:
         self._detach = detach
         self._directory = directory
         self._http_proxy = http_proxy
+        self._gate = gate
         self._nft = Nft()
         self._pool = Pool("mesh", 1)
         self._overlap = OverlapRules(f"{table}_overlap", self._nft, self._pool, sandboxes)
@@ -136,6 +140,7 @@ class Ingress:
         failure = await self._run_catching_errors(self._find_proxy())
         await self._overlap.write()
         plan, ingress = self._plan, self._state.ingress()
+        await self._gate.set_nodes(MESH, (peer.node for peer in ingress.ingress_endpoints) if ingress else ())
         plan.update_services(self._state.services_by_key(ingress.id) if ingress else {})
         listeners = ingress.http_listeners if ingress and plan.routed else None
         if listeners is None:
@@ -160,7 +165,11 @@ class Ingress:
         if ingress_sandbox is not None and (proxied != self._proxied or (proxied and not self._proxy_client.serving)):
             failure = failure or await self._run_catching_errors(self._update_proxy(proxied, ingress_sandbox))
         self._host_removed = False
-        before, after = await self._host.write(None, plan.host)
+        host_ports = list(map(host_port_of, plan.host.values))
+        await self._gate.add_ports(MESH, host_ports)
+        # Whatever has removed the host's table may have removed the gate's too, and that must be back first.
+        before, after = await self._host.write(None, plan.host, before_replacing=self._gate.check)
+        await self._gate.keep_only_ports(MESH, host_ports)
         if gone := udp_gone(before, after):
             await self._pool.run(forget_backends, gone)
         if opened := udp_opened(before, after):
@@ -219,6 +228,7 @@ class Ingress:
             self._host.written = False
             await self._nft.run(f"add table ip {self.table}\ndelete table ip {self.table}")
             self._host_removed = True
+        await self._gate.keep_only_ports(MESH, ())
         await self._proxy_client.keep_only((), ())
         self._proxied = {}
         if self._proxy_client.present:
@@ -268,6 +278,10 @@ class Ingress:
                     self._ports.reset_connections(address, port)
             else:
                 log.warning("published port is also used by another program port=%d/%s", port, protocol)
+
+    def host_ports(self) -> list[HostPort]:
+        """Also those that the proxy serves."""
+        return [HostPort(*key) for key in self._plan.reserved.values]
 
     def shared_ports(self) -> dict[str, list[str]]:
         """See `NetworkUsage`. SCTP is left out: most kernels cannot bind it, although they forward it."""

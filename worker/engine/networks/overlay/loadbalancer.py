@@ -227,9 +227,3 @@ def _maps_and_chains(lookup: _Lookup, slots: int) -> Iterator[str]:
         for limit in draws:
             yield f"  dnat {lookup.family} to {lookup.key} . numgen random mod {limit} map @{lookup.backends}"
         yield "}"
-
-
-def tokenize(listing: str) -> list[str]:
-    """A normalized listing of a table: two listings of equal tables give the same result, whatever the order of
-    elements."""
-    return sorted(listing.replace(",", " ").split())

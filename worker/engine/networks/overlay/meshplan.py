@@ -8,6 +8,7 @@ from functools import partial
 from api.types.dataplane import Overlay, OverlayPort, OverlayService
 from base.incremental import Merged, Seen
 from worker.engine.networks import model
+from worker.engine.networks.firewall.gaterules import HostPort
 from worker.engine.networks.firewall.rules import ANY
 from worker.engine.networks.listenaddresses import HostAddresses, listen_address, listener_number, resolve_addresses
 from worker.engine.networks.model import SandboxRecord
@@ -64,6 +65,10 @@ def host_targets(
                 elif ":" not in address:
                     by_entrance[port.protocol, port.published, address] = targets
     return by_entrance
+
+
+def host_port_of(entrance: Entrance) -> HostPort:
+    return HostPort(entrance[0], ANY if len(entrance) == 2 else entrance[2], entrance[1])
 
 
 def proxy_entries(
@@ -179,7 +184,7 @@ class MeshPlan:
             published = [self.published[key]] if key in self.published else []
             targets = host_targets(published, self._local.values, ingress_sandbox, listen_addresses)
             proxied = proxy_entries(published, ingress.local, listen_addresses)
-            reserved = [(entrance[0], ANY if len(entrance) == 2 else entrance[2], entrance[1]) for entrance in targets]
+            reserved = map(host_port_of, targets)
             self.host.put(key, targets)
             self.proxied.put(key, proxied)
             self.reserved.put(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
@@ -11,7 +11,7 @@ from api.errors import Internal
 from base.incremental import Merged
 from base.offload import Pool
 from worker.engine.networks.kernel import nftelements
-from worker.engine.networks.kernel.nft import apply_here, list_here
+from worker.engine.networks.kernel.nft import apply_here, is_as_written
 from worker.engine.networks.overlay import loadbalancer
 from worker.engine.networks.overlay.loadbalancer import Entrance, Publications, Target
 from worker.engine.syscalls import netns
@@ -37,7 +37,10 @@ class PortTable:
         """The namespace's generation at the last comparison."""
 
     async def write(
-        self, namespace: Path | None, wanted: Merged[Entrance, list[Target]]
+        self,
+        namespace: Path | None,
+        wanted: Merged[Entrance, list[Target]],
+        before_replacing: Callable[[], Awaitable[object]] | None = None,
     ) -> tuple[Publications, Publications]:
         """Returns the changed ports as they were and as they are. Raises Internal, OSError."""
         changed = wanted.take_changed()
@@ -51,6 +54,8 @@ class PortTable:
         known, self.written = self.written, False
         fits = known and loadbalancer.slots_for(after.values()) <= self._slots
         if not (fits and await self._adjust_elements(namespace, before, after)):
+            if before_replacing is not None:
+                await before_replacing()
             self._slots, self._verified = loadbalancer.slots_for(self._targets.values()), None
             commands = self._whole(self._targets, self._slots)
             await self._run_in_namespace(namespace, lambda: apply_here(commands))
@@ -75,15 +80,7 @@ class PortTable:
         generation = await self._run_in_namespace(namespace, nftelements.read_generation)
         if self._verified != generation:
             commands = self._whole(self._targets, self._slots)
-
-            def list_expected() -> str:
-                apply_here(commands)
-                return list_here(f"ip {self._name}")
-
-            listing = await self._run_in_namespace(namespace, lambda: list_here(f"ip {self._name}"))
-            self.written = loadbalancer.tokenize(listing) == loadbalancer.tokenize(
-                await self._pool.run(netns.run_in_new_namespace, list_expected)
-            )
+            self.written = await self._run_in_namespace(namespace, lambda: is_as_written(commands, f"ip {self._name}"))
             self._verified = generation
         return self.written
 

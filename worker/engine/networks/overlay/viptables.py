@@ -21,7 +21,7 @@ from base.supervise import to_its_end
 from worker.engine.networks import model
 from worker.engine.networks.kernel import nftelements
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended, forget_unanswered
-from worker.engine.networks.kernel.nft import apply_here, list_here, remove_here
+from worker.engine.networks.kernel.nft import apply_here, list_here, remove_here, tokenize
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import loadbalancer
 from worker.engine.networks.overlay.loadbalancer import Backends
@@ -242,8 +242,8 @@ class VipTables:
             generation, listing = await self._pool.run(
                 netns.call, Path(sandbox.netns), lambda: (nftelements.read_generation(), list_here(*names))
             )
-            right = loadbalancer.tokenize(await self._pool.run(netns.run_in_new_namespace, list_expected))
-            if not table.missed and loadbalancer.tokenize(listing) == right:
+            right = tokenize(await self._pool.run(netns.run_in_new_namespace, list_expected))
+            if not table.missed and tokenize(listing) == right:
                 table.generation = generation
                 return ""
             await self._replace_table(table, table.sandbox)

@@ -60,10 +60,13 @@ class SandboxKernel:
         notes: Path,
         *,
         open_router: bool,
+        bypass_firewall: bool,
     ) -> None:
         """`notes`: see `Forwarding`, and for the socket of the proxy; the others: see `HostRules`."""
         self.table = table
-        self.rules = HostRules(table, wanted, Forwarding(notes), open_router=open_router)
+        self.rules = HostRules(
+            table, wanted, Forwarding(notes), open_router=open_router, bypass_firewall=bypass_firewall
+        )
         self.ports = HostPorts()
         self.port_proxy = PortProxy(notes / "carrier", self.ports)
         self.spares = NetnsPool()

@@ -1,0 +1,33 @@
+"""Which published ports the hosts' firewalls keep closed."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from api.types.base import Api, Record
+
+FIREWALL_SERVICE: Final = "firewall"
+"""On the peer channel. A manager sends `FirewallRequest`, and the node returns its `NodeFirewall`."""
+
+
+class FirewallRequest(Record, frozen=True, kw_only=True):
+    ports: list[str] = []
+    """Ports of the mesh, as `8080/tcp`. A node that has just joined does not know them yet."""
+
+
+class FilteredPort(Api, kw_only=True):
+    """A published port that is not open to everyone."""
+
+    port: str
+    """As `8080/tcp`."""
+    command: str = ""
+    """Opens it. Empty if the node has an error."""
+
+
+class NodeFirewall(Api, kw_only=True):
+    """`GET /debug/firewall`, and an item of `GET /swarm/firewalls`."""
+
+    node: str = ""
+    filtered: list[FilteredPort] = []
+    error: str = ""
+    """Why the kernel cannot pass published ports through the firewall. They are all closed then."""

@@ -1,0 +1,63 @@
+"""The published ports that each node's firewall keeps closed."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from api.rules import publishing
+from api.types.firewall import FIREWALL_SERVICE, FirewallRequest, NodeFirewall
+from api.types.objects import Node, Service
+from daemon.features.nodeservice import NodeService, ask_all
+
+if TYPE_CHECKING:
+    from daemon.engine import Engine
+    from daemon.swarm.node import SwarmMember
+    from manager.store.view import View
+    from worker.peers.stream import PeerStream
+
+
+class SwarmFirewalls:
+    """One per daemon."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._service = NodeService("try the firewall")
+
+    async def run(self, member: SwarmMember) -> None:
+        """A `daemon.swarm.node.MemberService`."""
+
+        async def handle(stream: PeerStream) -> None:
+            request = await stream.receive(FirewallRequest)
+            await stream.send(await self._engine.networks.describe_firewall(request.ports))
+
+        await self._service.serve(member, {FIREWALL_SERVICE: handle})
+
+    async def list_all(self) -> list[NodeFirewall]:
+        """Without the nodes that do not respond. Raises Unavailable."""
+        nodes = self._service.require_nodes()
+        request = FirewallRequest(ports=_list_mesh_ports(nodes.view))
+
+        async def ask(node: Node) -> NodeFirewall:
+            if node.id == nodes.own_id:
+                return await self._engine.networks.describe_firewall(request.ports)
+            async with nodes.connect(node, FIREWALL_SERVICE) as stream:
+                await stream.send(request)
+                return await stream.receive(NodeFirewall)
+
+        responses = await ask_all(nodes.view.all(Node), ask)
+        return [
+            NodeFirewall(node=node.shown_name, filtered=response.filtered, error=response.error)
+            for node, response in responses.results
+        ]
+
+
+def _list_mesh_ports(view: View) -> list[str]:
+    """Those on all addresses. Only a node knows what the others' labels mean on its host."""
+    ports = []
+    for service in view.all(Service):
+        addresses = publishing.values_by_port(service.spec.labels)
+        for port in service.endpoint.ports if service.endpoint is not None else ():
+            address = addresses.get(port.published_port, "")
+            if port.published_port and not port.on_host and (not address or publishing.is_everywhere(address)):
+                ports.append(f"{port.published_port}/{port.protocol}")
+    return ports

@@ -1,0 +1,43 @@
+"""Says which published ports the host's firewall keeps closed, and how to open them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+
+from api.errors import Internal
+from api.types.firewall import FilteredPort, NodeFirewall
+from worker.engine.networks.firewall import firewalld, inputchains, trial
+from worker.engine.networks.firewall.gate import Gate
+from worker.engine.networks.firewall.gaterules import HostPort
+
+
+class FirewallReport:
+    """One per daemon."""
+
+    def __init__(self, gate: Gate) -> None:
+        self._gate = gate
+        self._lock = asyncio.Lock()
+
+    async def describe(self, ports: Collection[HostPort]) -> NodeFirewall:
+        """Raises Internal."""
+        gate = self._gate
+        async with self._lock:
+            await gate.check()  # the user may have just turned the firewall on
+            if gate.error:
+                return NodeFirewall(error=gate.error)
+            if not (gate.firewall and ports):
+                return NodeFirewall()
+            try:
+                links = await asyncio.to_thread(trial.find_filtered, gate.trial_table, ports, gate.outside)
+            except OSError as error:
+                raise Internal(f"cannot try the firewall: {error}") from error
+        zones = {link: await firewalld.zone_of(link) for link in set(links.values())}
+        firewall = await asyncio.to_thread(inputchains.with_legacy_ufw, gate.firewall)
+        by_name = {f"{port.number}/{port.protocol}": zones[link] for port, link in links.items()}
+        return NodeFirewall(
+            filtered=[
+                FilteredPort(port=name, command=inputchains.command_to_open(firewall, name, zone))
+                for name, zone in by_name.items()
+            ]
+        )
