@@ -24,11 +24,12 @@ from base.hostsocket import DOCKER
 from daemon.config import settings as daemon_config
 from daemon.config.replacedocker import CGROUP_PARENT
 from daemon.config.settings import Config
-from worker.engine.networks.firewall import firewalld, foreign
+from worker.engine.networks.firewall import firewalld, foreign, rules
 from worker.engine.networks.firewall.rules import table_name
 from worker.engine.networks.httpproxy import floating
 from worker.engine.networks.httpproxy import supervisor as http_proxy
-from worker.engine.networks.kernel import nft
+from worker.engine.networks.kernel import nft, returnpath
+from worker.engine.networks.kernel.forwarding import Forwarding
 from worker.engine.networks.kernel.links import Links
 from worker.engine.networks.overlay import esp
 from worker.engine.networks.wireguard import config as wireguard
@@ -104,12 +105,20 @@ def release_host(config: Config, keep: Collection[str] = ()) -> bool:
     return True
 
 
-def _remove_tables(own: str) -> None:
+def _remove_tables(config: Config, deciding: Collection[str]) -> None:
+    """Forwarding stays on, because other programs may rely on it by now. So its filter stays too, until both end with
+    the next boot. `deciding`: the families in which another firewall decides on all forwarded packets."""
+    own = table_name(str(config.data_root))
+    ours = () if config.ip_forward_no_drop else Forwarding(config.exec_root).families_enabled_by_us(())
+    filtered = [family for family in rules.FAMILIES if family.word in ours and family.word not in deciding]
     present = nft.list_names_here()
     is_last_daemon = not any(_DAEMON_TABLE.fullmatch(name) for name in present - {own})
-    for name in present:
+    for name in present - {own}:
         if name.startswith(own) or (is_last_daemon and name in _SHARED_TABLES):
             nft.remove_here(name)
+    outward = foreign.outward_bridges()
+    nft.remove_here(own, then="\n".join(rules.render_forwarding_filter(own, family, outward) for family in filtered))
+    returnpath.remove(own)
 
 
 def _clear_host(config: Config) -> None:
@@ -120,8 +129,7 @@ def _clear_host(config: Config) -> None:
         links.remove_all([name for name in os.listdir("/sys/class/net") if links.owner(name) == table])
     finally:
         links.close()
-    _remove_tables(table)
-    asyncio.run(foreign.remove_own_chains(table))
+    _remove_tables(config, asyncio.run(foreign.remove_own_chains(table)))
     try:
         asyncio.run(firewalld.remove())
     except Internal as error:

@@ -15,12 +15,15 @@ from pyroute2 import IPRoute
 
 from api.types.endpoint import EndpointSettings, PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
+from cli.host import cleanup
+from daemon.config.settings import Config
 from tests.integration.networking import alone, ask, ask_from, controller, echo, request, wire
 from tests.support.host_rules import nft
 from tests.support.waiting import DEADLINE_S, eventually
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
 from worker.engine.networks.firewall.foreign import uplinks_without_forwarding
+from worker.engine.networks.kernel.nft import list_names_here
 from worker.engine.networks.kernel.sysctls import write_sysctl
 from worker.engine.networks.model import OPTION_ICC
 from worker.engine.networks.overlay import dataplane
@@ -342,5 +345,20 @@ def test_a_container_receives_large_responses_over_an_uplink_with_a_low_mtu(
             web = await networks.attach(request(tmp_path, "web", "six"))
             await asyncio.to_thread(download, web.netns)
             await networks.detach(("web" * 64)[:64])
+
+    alone(body)
+
+
+@pytest.mark.parametrize("forwarding", ["0", "1"])
+def test_an_uninstallation_leaves_the_host_a_router_only_if_it_was_one(
+    tmp_path: Path, places: tuple[Path, Path], forwarding: str
+) -> None:
+    async def body() -> None:
+        async with surroundings(places, forwarding):
+            async with controller(tmp_path) as networks:
+                await with_ipv6(networks)
+            cleanup._remove_tables(Config(data_root=tmp_path / "data", exec_root=tmp_path / "run"), deciding=())
+            assert len(list_names_here()) == (forwarding == "0")
+            assert await asyncio.to_thread(reached, places[0]) == [forwarding == "1"] * 2
 
     alone(body)
