@@ -12,7 +12,7 @@ FIREWALL_SERVICE: Final = "firewall"
 
 class FirewallRequest(Record, frozen=True, kw_only=True):
     ports: list[str] = []
-    """Ports of the mesh, as `8080/tcp`. A node that has just joined does not know them yet."""
+    """Ports of the mesh and the HTTP proxy, as `8080/tcp`. A node that has just joined does not know them yet."""
 
 
 class FilteredPort(Api, kw_only=True):

@@ -58,7 +58,7 @@ def test_the_upgrade_names_the_ports_and_needs_confirmation(package, old_package
         assert "0.10." in site.shell("a", STATE)
         assert is_open("a")
         print(summary := laptop.shoal("deploy", "shop", timeout_s=LONG_S))
-        assert "port 8080/tcp is not open to everyone on b. To open it, run there: firewall-cmd" in summary
+        assert "port 8080/tcp is not open to everyone on b. If it should be, run there: firewall-cmd" in summary
         print(findings := site.shell("a", "shoal doctor || true"))
         assert "port 5353/udp is not open to everyone on a" in findings
         assert "ufw allow 8080/tcp" in site.node("add", f"root@{ADDRESSES['c']}", "--package", str(package))

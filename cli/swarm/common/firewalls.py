@@ -34,14 +34,18 @@ def group_filtered(nodes: Sequence[NodeFirewall]) -> Iterator[tuple[FilteredPort
 
 def describe(nodes: Sequence[NodeFirewall], only: Collection[str] | None = None) -> list[str]:
     """`only`: the ports of interest, as `8080/tcp`. Pure."""
+    return [*describe_filtered(nodes, only), *_describe_errors(nodes)]
+
+
+def describe_filtered(nodes: Sequence[NodeFirewall], only: Collection[str] | None) -> list[str]:
     lines = [
-        f"{text}. To open it, run there: {filtered.command}"
+        f"{text}. If it should be, run there: {filtered.command}"
         for filtered, text in group_filtered(nodes)
         if only is None or filtered.port in only
     ]
     if len(lines) > LINES_MAX:
         lines[LINES_MAX:] = ["more ports are not open to everyone: shoal doctor lists them"]
-    return [*lines, *_describe_errors(nodes)]
+    return lines
 
 
 def _describe_errors(nodes: Sequence[NodeFirewall]) -> Iterator[str]:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from api.rules import publishing
+from api.rules import httplabels, publishing
 from api.types.firewall import FIREWALL_SERVICE, FirewallRequest, NodeFirewall
 from api.types.objects import Node, Service
 from daemon.features.nodeservice import NodeService, ask_all
+from manager.httpproxy.routes import listeners_of
 
 if TYPE_CHECKING:
     from daemon.engine import Engine
@@ -35,9 +36,11 @@ class SwarmFirewalls:
     async def list_all(self) -> list[NodeFirewall]:
         """Without the nodes that do not respond. Raises Unavailable."""
         nodes = self._service.require_nodes()
-        request = FirewallRequest(ports=_list_mesh_ports(nodes.view))
+        mesh_ports = _list_mesh_ports(nodes.view)
+        has_routes = any(httplabels.routes(service.spec.labels) for service in nodes.view.all(Service))
 
         async def ask(node: Node) -> NodeFirewall:
+            request = FirewallRequest(ports=mesh_ports + (_list_proxy_ports(nodes.view, node) if has_routes else []))
             if node.id == nodes.own_id:
                 return await self._engine.networks.describe_firewall(request.ports)
             async with nodes.connect(node, FIREWALL_SERVICE) as stream:
@@ -49,6 +52,12 @@ class SwarmFirewalls:
             NodeFirewall(node=node.shown_name, filtered=response.filtered, error=response.error)
             for node, response in responses.results
         ]
+
+
+def _list_proxy_ports(view: View, node: Node) -> list[str]:
+    """A deployment requests its URLs from within the swarm, so their responses say nothing about the firewall."""
+    listeners = listeners_of(view, node)
+    return [] if listeners is None else [f"{listeners.http_port}/tcp", f"{listeners.https_port}/tcp"]
 
 
 def _list_mesh_ports(view: View) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 from collections.abc import Iterator
@@ -11,7 +12,9 @@ import pytest
 from lab.lab import running
 from lab.paths import VENV_BIN
 from tests.e2e.conftest import RUN
+from tests.integration.shoald import Api
 from tests.support import firewallsite
+from tests.support.deploy import Project
 from tests.support.firewalls import FILES, FIREWALLS, SET_UP, in_root
 from tests.support.firewallsite import (
     CONTAINER,
@@ -78,6 +81,18 @@ def test_a_manager_says_which_nodes_filter_ports(site):
     site.allow("nftables", set(PORTS) - {MESH_THERE})
     filtered = {node["Node"]: [entry["Port"] for entry in node["Filtered"]] for node in site.get("/swarm/firewalls")}
     assert filtered == {"m1": [f"{MESH_THERE}/tcp", f"{MESH_THERE}/udp"], "w1": []}
+
+
+def test_a_deployment_says_that_the_port_of_its_route_is_closed(site, tmp_path):
+    labels = {"shoal.http.host": "shop.test", "shoal.http.port": "80", "shoal.http.tls": "off"}
+    web = {"image": "busybox", "init": True, "command": "httpd -f", "deploy": {"labels": labels}}
+    project = Project(Api(site.lab.socket("m1")).at("1.44"), tmp_path)
+    project.write({"compose.yaml": json.dumps({"services": {"web": web}})})
+    site.admin(FIREWALLS["nftables"].turn_on)
+    assert "port 80/tcp is not open to everyone on m1. If it should be" in project.deploy("shop")
+    site.allow("nftables", [80], ["tcp"])
+    assert "not open" not in project.deploy("shop")
+    project.command("rm", "shop", "--yes")
 
 
 def test_forward_rules_that_name_an_interface_still_apply(site):

@@ -61,7 +61,7 @@ def test_messages_name_the_nodes_and_the_command():
     closed = [FilteredPort(port=port, command=f"ufw allow {port}") for port in ("80/tcp", "53/udp")]
     nodes = [NodeFirewall(node=name, filtered=closed) for name in ("m1", "w1")]
     assert firewalls.describe([*nodes, NodeFirewall(node="w2"), NodeFirewall(node="w3", error="no")], ["80/tcp"]) == [
-        "port 80/tcp is not open to everyone on m1, w1. To open it, run there: ufw allow 80/tcp",
+        "port 80/tcp is not open to everyone on m1, w1. If it should be, run there: ufw allow 80/tcp",
         "published ports are closed to other machines on w3: run shoal doctor there",
     ]
     findings = list(diagnose_published_ports(nodes[0]))

@@ -91,7 +91,7 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, allows_ref
             killed.append(partial(_killed_tasks, client, spec))
     parts = [*data, *urls, *ports, *killed]
     rows = []
-    with client.read_ahead([*parts, read_nodes] if data else parts):
+    with client.read_ahead([*parts, *([read_nodes] if data else ()), *([read_firewalls] if urls else ())]):
         for part in parts:
             try:
                 rows += part()
@@ -99,7 +99,14 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, allows_ref
                 raise InvalidArgument(f"the deployment of {stack.name} failed\n{refusal}") from None
             except ShoalError:
                 continue
+        if proxy_ports := {_name_port_of(subject) for subject, _ in rows if "://" in subject}:
+            rows += [("routes", line) for line in firewalls.describe_filtered(read_firewalls(), proxy_ports)]
     return Report(rows, errors)
+
+
+def _name_port_of(url: str) -> str:
+    parts = urlsplit(url)
+    return f"{parts.port or (443 if parts.scheme == 'https' else 80)}/tcp"
 
 
 def warn_of_errors(client: Client, errors: Mapping[str, UrlResponse], new: Collection[str]) -> None:
