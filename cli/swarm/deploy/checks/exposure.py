@@ -30,6 +30,10 @@ LOCAL_MESH: Final = (
     f"has only internal networks, so {MESH}: local cannot reach its tasks. Use {MESH}: proxy, or add a network that is "
     "not internal"
 )
+HOST_PORT: Final = (
+    "has only internal networks, so a port with mode: host cannot reach its tasks. Remove mode: host, or add a network "
+    "that is not internal"
+)
 
 
 class Exposure:
@@ -66,6 +70,8 @@ class Exposure:
             is_marked = INTERNAL_ONLY in spec.task_template.container_spec.labels
             if is_marked and spec.on_mesh and spec.labels.get(MESH) == "local":
                 self.refusals.append(f"{spec.name}: {LOCAL_MESH}")
+            if is_marked and any(port.on_host for port in _ports_of(spec)):  # it leads to the gateway bridge
+                self.refusals.append(f"{spec.name}: {HOST_PORT}")
             known = accesscontrol.find_bypassing_ports(before) if before is not None and not is_replaced else []
             for port in accesscontrol.find_bypassing_ports(spec):
                 if port.target_port not in {other.target_port for other in known}:

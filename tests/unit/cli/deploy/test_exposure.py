@@ -109,3 +109,12 @@ def test_an_existing_network_decides_whether_it_is_internal(is_internal):
 def test_a_local_mesh_needs_a_way_to_the_host():
     keys = INSIDE | {"ports": [PORT], "labels": {"shoal.mesh": "local"}}
     assert deploy(keys)[1].refusals == [f"s_a: {exposure.LOCAL_MESH}"]
+
+
+def test_a_host_port_needs_a_way_to_the_host():
+    keys = INSIDE | {"ports": [PORT, {"target": 81, "published": "8081", "mode": "host"}]}
+    refusals = [f"s_a: {exposure.HOST_PORT}"]
+    assert deploy(keys)[1].refusals == deploy(keys | CHANGED, earlier(keys))[1].refusals == refusals
+    assert not deploy(keys, earlier(keys))[1].refusals
+    assert not deploy(keys | {"networks": {"n": None, "open": None}})[1].refusals
+    assert not deploy(INSIDE | {"ports": [PORT]})[1].refusals
