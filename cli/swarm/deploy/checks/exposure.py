@@ -74,7 +74,7 @@ class Exposure:
                 self.refusals.append(f"{spec.name}: {HOST_PORT}")
             known = accesscontrol.find_bypassing_ports(before) if before is not None and not is_replaced else []
             for port in accesscontrol.find_bypassing_ports(spec):
-                if port.target_port not in {other.target_port for other in known}:
+                if _numbers_of(port) not in map(_numbers_of, known):
                     self.refusals.append(f"{spec.name}: {accesscontrol.describe_bypass(port)}")
 
     def _services(self) -> Iterator[tuple[StackService, ServiceSpec | None]]:
@@ -120,6 +120,10 @@ def _mark_as_internal(service: StackService) -> None:
 
 def _ports_of(spec: ServiceSpec) -> list[PortConfig]:
     return spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
+
+
+def _numbers_of(port: PortConfig) -> tuple[int, int]:
+    return port.published_port, port.target_port
 
 
 def _entrances_of(spec: ServiceSpec) -> object:

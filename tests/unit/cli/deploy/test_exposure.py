@@ -64,6 +64,12 @@ def test_a_running_bypass_is_refused_with_the_next_change():
     assert deploy(keys, earlier(keys | {"deploy": {"labels": ROUTE}}))[1].refusals
 
 
+def test_a_running_bypass_does_not_excuse_another_one():
+    keys = {"ports": [PORT], "deploy": {"labels": PROTECTED}}
+    (refusal,) = deploy(keys | {"ports": [PORT, PORT | {"published": "9090"}]}, earlier(keys))[1].refusals
+    assert "0.0.0.0:9090:80" in refusal
+
+
 @pytest.mark.parametrize("port", [PORT, PORT | {"mode": "host"}, PORT | {"host_ip": "10.0.0.5"}])
 def test_ports_have_no_effect_on_the_hosts_network(port):
     service, result = deploy(HOST | {"ports": [port]})
