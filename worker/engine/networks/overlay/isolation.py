@@ -8,7 +8,9 @@
 
 from __future__ import annotations
 
+import errno
 import logging
+import os
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -110,6 +112,12 @@ def _run_nft_transaction(namespace: Path, commands: str, replacing: str = "") ->
     netns.call(namespace, lambda: apply_here(delete + commands))
 
 
+def _lacks_bridge_family(error: ShoalError) -> bool:
+    """The kernel refuses the table, or in older versions its base chain."""
+    codes = (errno.EOPNOTSUPP, errno.EAFNOSUPPORT, errno.ENOENT)
+    return any(f"Could not process rule: {os.strerror(code)}" in error.message for code in codes)
+
+
 class BridgeFilters:
     """Writes the tables. Neither method is safe for concurrent use on one network."""
 
@@ -144,14 +152,15 @@ class BridgeFilters:
             try:
                 await self._pool.run(_run_nft_transaction, self._directory / network_id, wanted, TABLE)
             except ShoalError as error:
-                # The kernel may lack the bridge family. Public ports still work there, but private ones must not.
+                # An old table would stay in force, and drop the traffic of new nodes.
+                if self._written.get(network_id) or not _lacks_bridge_family(error):
+                    raise
+                # Public ports still work on such a kernel, but private ones must not.
                 if network.stale_addresses or any(service.isolated for service in self._state.services_on(network_id)):
                     raise
                 if network.ingress:
                     log.warning("tasks can reach each other on the ingress network error=%s", error)
                     return
-                if network_id in self._written:
-                    raise
             self._written[network_id] = wanted
 
     async def write_sources(self, network: Overlay, joining: EndpointRecord | None = None) -> None:
