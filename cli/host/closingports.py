@@ -2,7 +2,8 @@
 
 This file runs as a program on a host that still has the old release, as part of the package's preinst and over SSH. So
 it imports only the standard library. It reads the old daemon's DNAT from the kernel, which needs no daemon, and changes
-nothing. It prints a line for each port, with a tab before the command that opens the port.
+nothing. It prints a line for each port, with a tab before the command that opens the port. It fails if it cannot
+tell.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from shlex import join
 from typing import Any
 
 SETTINGS = Path("/etc/shoal/daemon.json")
+DATA_ROOT = "/var/lib/shoal"
 _JSON_OUTPUT = 1 << 4
 _PROTOCOLS = {6: "tcp", 17: "udp", 132: "sctp"}
 _MESH_SETS = ("ports", "ports_refused", "address_ports", "address_ports_refused")
@@ -89,9 +91,13 @@ def is_legacy_filtering(listing: str) -> bool:
     return "-P INPUT DROP" in listing or bool(reached & {"DROP", "REJECT"})
 
 
+def _list_tables(objects: Objects) -> list[str]:
+    return [entry["table"]["name"] for entry in objects if "table" in entry]
+
+
 def list_closing(objects: Objects, legacy: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """Each port with its command. `legacy`: the rules of the older iptables, by program."""
-    if any(re.fullmatch("shoal_.*_firewall", entry.get("table", {}).get("name", "")) for entry in objects):
+    if any(re.fullmatch("shoal_.*_firewall", name) for name in _list_tables(objects)):
         return  # the ports obey the firewall already
     chains = find_filtering_chains(objects)
     programs = [program for program, listing in legacy.items() if is_legacy_filtering(listing)]
@@ -113,17 +119,32 @@ def list_closing(objects: Objects, legacy: Mapping[str, str]) -> Iterator[tuple[
         yield port, f"ufw allow {port}" if has_ufw else " && ".join(dict.fromkeys(commands))
 
 
-def _read_nftables() -> Objects:
-    """Hosts need not have the program nft."""
+def _run_nft(commands: str) -> str | None:
+    """The output as JSON, or None after a failure. Hosts need not have the program nft."""
     library = ctypes.CDLL("libnftables.so.1")
     library.nft_ctx_new.restype, library.nft_ctx_get_output_buffer.restype = ctypes.c_void_p, ctypes.c_char_p
     context = ctypes.c_void_p(library.nft_ctx_new(0))
     library.nft_ctx_output_set_flags(context, _JSON_OUTPUT)
     library.nft_ctx_buffer_output(context)
-    if library.nft_run_cmd_from_buffer(context, b"list ruleset"):
-        return []  # where nftables does not work, as in a chroot, no daemon has published a port either
+    if library.nft_run_cmd_from_buffer(context, commands.encode()):
+        return None
     # Old versions print the flags that they do not know as arbitrary bytes.
-    text = library.nft_ctx_get_output_buffer(context).decode(errors="replace")
+    text: str = library.nft_ctx_get_output_buffer(context).decode(errors="replace")
+    return text
+
+
+def _is_chroot() -> bool:
+    try:
+        return not Path("/").samefile("/proc/1/root")
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+
+
+def _read_nftables() -> Objects:
+    if (text := _run_nft("list ruleset")) is None:
+        if _is_chroot():
+            return []  # no daemon has published a port there
+        sys.exit("failed to list the rules of nftables")
     objects: Objects = json.loads(text, strict=False)["nftables"]
     return objects
 
@@ -141,10 +162,18 @@ def _read_legacy() -> dict[str, str]:
 
 
 def main() -> None:
-    with suppress(OSError, ValueError, AttributeError):
-        if json.loads(SETTINGS.read_text()).get("ports-bypass-firewall") is True:
-            return
-    for port, command in list_closing(_read_nftables(), _read_legacy()):
+    settings: dict[str, Any] = {}
+    with suppress(OSError, ValueError, TypeError):
+        settings.update(json.loads(SETTINGS.read_text()))
+    if settings.get("ports-bypass-firewall") is True:
+        return
+    objects, legacy = _read_nftables(), _read_legacy()
+    in_swarm = Path(settings.get("data-root") or DATA_ROOT, "swarm", "state.json").exists()
+    # After apt remove or a boot without the daemon, the kernel has no ports, but the services return with theirs.
+    is_filtering = find_filtering_chains(objects) or any(map(is_legacy_filtering, legacy.values()))
+    if in_swarm and is_filtering and not any(name.startswith("shoal_") for name in _list_tables(objects)):
+        sys.exit("this host has a firewall and is in a swarm, whose ports are not known while shoald does not run")
+    for port, command in list_closing(objects, legacy):
         sys.stdout.write(f"{port}\t{command}\n")
 
 

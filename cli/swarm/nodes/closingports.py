@@ -5,6 +5,7 @@ from __future__ import annotations
 from importlib import resources
 from typing import Final
 
+from api.errors import Upstream
 from base.text import parse_release_series
 from cli import output
 from cli.swarm.nodes.host import Host
@@ -22,7 +23,10 @@ def is_affected(running: str, offered: str) -> bool:
 def list_ports(host: Host) -> list[str]:
     """A line of the plan for each port that may close."""
     program = resources.files("cli.host").joinpath("closingports.py").read_bytes()  # it runs only on Linux
-    printed = host.run("python3 -I -", what="list the published ports", stdin=program)
+    try:
+        printed = host.run("python3 -I -", what="list the published ports", stdin=program)
+    except Upstream as error:  # the package would stop there too, so this needs the same confirmation
+        return [output.make_printable(f"a firewall may close its published ports: {error.message}")]
     return [
         output.make_printable(
             f"its firewall will decide on port {port}. If that should stay public, run there: {command}"

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import json
+from unittest.mock import Mock
+
 import pytest
 
+from api.errors import Upstream
 from cli.host import closingports
-from cli.swarm.nodes.closingports import is_affected
+from cli.swarm.nodes.closingports import is_affected, list_ports
+from daemon.swarm.state import STATE_FILE
 
 MESH = {"table": "shoal_0123abcd_mesh", "family": "ip"}
 OWN = {"table": "shoal_0123abcd", "family": "ip"}
@@ -64,3 +69,40 @@ def test_only_the_step_to_this_release_is_affected():
     assert is_affected("0.9.0+68fba7d7", "0.10.0+2027")
     assert not is_affected("0.10.0", "0.10.1")
     assert not is_affected("0.8.0", "0.9.0")
+
+
+@pytest.fixture
+def run_on(monkeypatch, tmp_path, capsys):
+    """Runs the program on a host with these objects, or None if they cannot be listed, and returns its output."""
+    monkeypatch.setattr(closingports, "SETTINGS", tmp_path / "daemon.json")
+    closingports.SETTINGS.write_text(json.dumps({"data-root": str(tmp_path)}))
+    monkeypatch.setattr(closingports, "_read_legacy", dict)
+
+    def run(objects, *, is_chroot=False):
+        listing = None if objects is None else json.dumps({"nftables": objects})
+        monkeypatch.setattr(closingports, "_run_nft", lambda commands: listing)
+        monkeypatch.setattr(closingports, "_is_chroot", lambda: is_chroot)
+        closingports.main()
+        return capsys.readouterr().out
+
+    return run
+
+
+def test_a_failed_listing_stops_it_except_in_a_chroot(run_on):
+    assert run_on(None, is_chroot=True) == ""
+    with pytest.raises(SystemExit, match="failed to list"):
+        run_on(None)
+
+
+def test_a_swarm_whose_ports_are_not_in_the_kernel_stops_it_behind_a_firewall(run_on, tmp_path):
+    assert run_on(firewall("drop")) == ""
+    (tmp_path / "swarm").mkdir()
+    (tmp_path / "swarm" / STATE_FILE).touch()
+    assert run_on(firewall("accept")) == run_on([*firewall("drop"), {"table": {"name": OWN["table"]}}]) == ""
+    with pytest.raises(SystemExit, match="in a swarm"):
+        run_on(firewall("drop"))
+
+
+def test_the_plan_of_an_upgrade_names_a_host_that_cannot_tell():
+    host = Mock(run=Mock(side_effect=Upstream("no listing")))
+    assert list_ports(host) == ["a firewall may close its published ports: no listing"]
