@@ -206,25 +206,35 @@ with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
 
 
 def test_a_container_sends_only_from_its_own_address_on_the_ingress_network(lab: Lab) -> None:
-    create_named(lab, "shop", "-p", "8080:80", "--replicas", "3", *on("w1"))
-    wait_running(lab, "shop", 3)
-    (sender, own), (_, other), (receiver, target) = (
+    """The receiver is the node's ingress sandbox, because tasks cannot reach each other there from any address."""
+    create_named(lab, "shop", "-p", "8080:80", "--replicas", "2", *on("w1"))
+    wait_running(lab, "shop", 2)
+    (sender, own), (_, other) = (
         (str(task["Status"]["ContainerStatus"]["PID"]), attachment["Addresses"][0].partition("/")[0])
         for task in running_tasks(lab, "shop")
         for attachment in task["NetworksAttachments"]
         if attachment["Network"]["Spec"]["Name"] == "ingress"
     )
+    containers = cli(lab, "w1").http("GET", "/v1.24/networks/ingress").value["Containers"]
+    target = containers["ingress-sbox"]["IPv4Address"].partition("/")[0]
+    entrances = (
+        ("nsenter", f"--net={path}") for path in lab.run("w1", "sh", "-c", "ls /run/shoal/netns/*").stdout.split()
+    )
+    (enter,) = (
+        words for words in entrances if lab.run("w1", *words, "ip", "-o", "address", "show", "to", target).stdout
+    )
 
     def arrived() -> int:
-        lines = lab.run("w1", "cat", f"/proc/{receiver}/net/snmp").stdout.splitlines()
+        lines = lab.run("w1", *enter, "cat", "/proc/net/snmp").stdout.splitlines()
         names, values = (line.split() for line in lines if line.startswith("Udp:"))
         return int(values[names.index("NoPorts")])
 
+    before = arrived()
     for source in (own, other, own):
         done = lab.run("w1", "nsenter", "-t", sender, "-n", sys.executable, "-I", "-c", SEND_AS, source, target)
         assert done.returncode == 0, done.stderr
-    until(lambda: arrived() >= 2, what="the datagrams")
-    assert arrived() == 2
+    until(lambda: arrived() >= before + 2, what="the datagrams")
+    assert arrived() == before + 2
 
 
 def test_the_managers_report_a_broken_path_between_workers(lab: Lab) -> None:
