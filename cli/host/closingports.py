@@ -14,6 +14,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
@@ -23,6 +24,9 @@ from typing import Any
 SETTINGS = Path("/etc/shoal/daemon.json")
 DATA_ROOT = "/var/lib/shoal"
 _JSON_OUTPUT = 1 << 4
+_NEW_NETWORK_NAMESPACE = 0x40000000
+_MODULES = "sch_ingress cls_bpf act_mirred nft_dup_ipv4 nft_dup_ipv6"
+_BYPASS = f'# or set "ports-bypass-firewall": true in {SETTINGS}'
 _PROTOCOLS = {6: "tcp", 17: "udp", 132: "sctp"}
 _MESH_SETS = ("ports", "ports_refused", "address_ports", "address_ports_refused")
 _LEGACY = {"iptables-legacy": "ip_tables_names", "ip6tables-legacy": "ip6_tables_names"}
@@ -48,6 +52,17 @@ def find_published(objects: Objects) -> list[str]:
     return [f"{number}/{protocol}" for number, protocol in sorted(ports)]
 
 
+def _list_input_chains(objects: Objects) -> list[Mapping[str, Any]]:
+    """Those of other programs."""
+    return [
+        chain
+        for chain in (entry["chain"] for entry in objects if "chain" in entry)
+        if chain.get("hook") == "input"
+        and chain["family"] in ("ip", "ip6", "inet")
+        and not chain["table"].startswith("shoal_")
+    ]
+
+
 def find_filtering_chains(objects: Objects) -> list[tuple[str, str, str]]:
     """Other programs' input chains that can refuse a packet, as (family, table, name)."""
     contents: dict[tuple[str, str, str], list[Any]] = {}
@@ -69,13 +84,8 @@ def find_filtering_chains(objects: Objects) -> list[tuple[str, str, str]]:
 
     return [
         (chain["family"], chain["table"], chain["name"])
-        for chain in (entry["chain"] for entry in objects if "chain" in entry)
-        if chain.get("hook") == "input"
-        and chain["family"] in ("ip", "ip6", "inet")
-        and not chain["table"].startswith("shoal_")
-        and (
-            chain.get("policy") == "drop" or refuses({"target": chain["name"]}, chain["family"], chain["table"], set())
-        )
+        for chain in _list_input_chains(objects)
+        if chain.get("policy") == "drop" or refuses({"target": chain["name"]}, chain["family"], chain["table"], set())
     ]
 
 
@@ -95,15 +105,16 @@ def _list_tables(objects: Objects) -> list[str]:
     return [entry["table"]["name"] for entry in objects if "table" in entry]
 
 
-def list_closing(objects: Objects, legacy: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Each port with its command. `legacy`: the rules of the older iptables, by program."""
+def list_closing(objects: Objects, legacy: Mapping[str, str], repair: str = "") -> Iterator[tuple[str, str]]:
+    """Each port with its command. `legacy`: the rules of the older iptables, by program. `repair`: see
+    `probe_return_path`."""
     if any(re.fullmatch("shoal_.*_firewall", name) for name in _list_tables(objects)):
         return  # the ports obey the firewall already
     chains = find_filtering_chains(objects)
     programs = [program for program, listing in legacy.items() if is_legacy_filtering(listing)]
     names = {entry["chain"]["name"] for entry in objects if "chain" in entry}
     has_ufw = "ufw-user-input" in names or any("-N ufw-user-input" in listing for listing in legacy.values())
-    for port in find_published(objects) if chains or programs else ():
+    for port in find_published(objects) if chains or programs or repair else ():
         number, _, protocol = port.partition("/")
         accept = f"-I INPUT -p {protocol} --dport {number} -j ACCEPT"
         commands = [f"{program} {accept}" for program in programs]
@@ -116,7 +127,8 @@ def list_closing(objects: Objects, legacy: Mapping[str, str]) -> Iterator[tuple[
                 commands.append(
                     join(["nft", "insert", "rule", family, table, chain, protocol, "dport", number, "accept"])
                 )
-        yield port, f"ufw allow {port}" if has_ufw else " && ".join(dict.fromkeys(commands))
+        commands = [f"ufw allow {port}"] if has_ufw else commands
+        yield port, " && ".join(dict.fromkeys(filter(None, (*commands, repair))))
 
 
 def _run_nft(commands: str) -> str | None:
@@ -161,6 +173,35 @@ def _read_legacy() -> dict[str, str]:
     return listings
 
 
+def probe_return_path() -> str:
+    """The command that the host needs before it can pass ports through its input chains; empty if it needs none.
+
+    Without that path, the daemon closes all ports behind any input chain, even one that refuses nothing.
+    """
+    qdiscs = subprocess.run(["tc", "qdisc", "show", "dev", "lo"], capture_output=True, text=True, check=True).stdout
+    if "qdisc ingress " in qdiscs:
+        return f"tc qdisc del dev lo ingress  {_BYPASS}"
+    with ThreadPoolExecutor(1) as thread:  # the probe's namespace ends with its thread
+        return "" if thread.submit(_has_modules).result() else f"modprobe -a {_MODULES}  {_BYPASS}"
+
+
+def _has_modules() -> bool:
+    """Moves the calling thread into a new network namespace."""
+    if ctypes.CDLL(None).unshare(_NEW_NETWORK_NAMESPACE):
+        sys.exit("failed to create a network namespace")
+    loopbacks = {"ip": "127.0.0.1"} | ({"ip6": "::1"} if Path("/proc/net/if_inet6").exists() else {})
+    copies = "\n".join(
+        f'table {family} probe {{ chain copy {{ dup to {address} device "lo"; }}; }}'
+        for family, address in loopbacks.items()
+    )
+    redirect = (
+        "tc qdisc add dev lo clsact && "
+        "tc filter add dev lo egress bpf bytecode '1,6 0 0 0' action mirred ingress redirect dev lo"
+    )
+    done = subprocess.run(["sh", "-c", redirect], capture_output=True, check=False)
+    return done.returncode == 0 and _run_nft(copies) is not None
+
+
 def main() -> None:
     settings: dict[str, Any] = {}
     with suppress(OSError, ValueError, TypeError):
@@ -168,12 +209,13 @@ def main() -> None:
     if settings.get("ports-bypass-firewall") is True:
         return
     objects, legacy = _read_nftables(), _read_legacy()
+    repair = probe_return_path() if legacy or _list_input_chains(objects) else ""
     in_swarm = Path(settings.get("data-root") or DATA_ROOT, "swarm", "state.json").exists()
     # After apt remove or a boot without the daemon, the kernel has no ports, but the services return with theirs.
-    is_filtering = find_filtering_chains(objects) or any(map(is_legacy_filtering, legacy.values()))
-    if in_swarm and is_filtering and not any(name.startswith("shoal_") for name in _list_tables(objects)):
+    may_close = repair or find_filtering_chains(objects) or any(map(is_legacy_filtering, legacy.values()))
+    if in_swarm and may_close and not any(name.startswith("shoal_") for name in _list_tables(objects)):
         sys.exit("this host has a firewall and is in a swarm, whose ports are not known while shoald does not run")
-    for port, command in list_closing(objects, legacy):
+    for port, command in list_closing(objects, legacy, repair):
         sys.stdout.write(f"{port}\t{command}\n")
 
 

@@ -78,10 +78,11 @@ def run_on(monkeypatch, tmp_path, capsys):
     closingports.SETTINGS.write_text(json.dumps({"data-root": str(tmp_path)}))
     monkeypatch.setattr(closingports, "_read_legacy", dict)
 
-    def run(objects, *, is_chroot=False):
+    def run(objects, *, is_chroot=False, repair=""):
         listing = None if objects is None else json.dumps({"nftables": objects})
         monkeypatch.setattr(closingports, "_run_nft", lambda commands: listing)
         monkeypatch.setattr(closingports, "_is_chroot", lambda: is_chroot)
+        monkeypatch.setattr(closingports, "probe_return_path", lambda: repair)
         closingports.main()
         return capsys.readouterr().out
 
@@ -106,3 +107,9 @@ def test_a_swarm_whose_ports_are_not_in_the_kernel_stops_it_behind_a_firewall(ru
 def test_the_plan_of_an_upgrade_names_a_host_that_cannot_tell():
     host = Mock(run=Mock(side_effect=Upstream("no listing")))
     assert list_ports(host) == ["a firewall may close its published ports: no listing"]
+
+
+def test_any_input_chain_closes_all_ports_without_a_return_path(run_on):
+    stock = [*PUBLISHED, *firewall("accept")]
+    assert run_on(stock, repair="fix").splitlines() == ["53/udp\tfix", "5432/tcp\tfix", "8080/tcp\tfix"]
+    assert run_on(stock) == run_on(PUBLISHED, repair="fix") == ""
