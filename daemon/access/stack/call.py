@@ -33,10 +33,18 @@ class Call(NamedTuple):
 Rule = Callable[[Call], Awaitable[web.StreamResponse]]
 
 
+async def fetch_body(call: Call) -> bytes:
+    """Of the response for an administrator."""
+    call.request[WHOLE] = True
+    response = await call.work()
+    if not (isinstance(response, web.Response) and isinstance(response.body, bytes)):
+        raise Internal("the response cannot be filtered")
+    return response.body
+
+
 async def fetch_full_and_masked(call: Call) -> tuple[Any, Any]:
     """The response for an administrator, and that for a reader."""
-    call.request[WHOLE] = True
-    response, rule = await call.work(), READERS[call.route]
-    if not (isinstance(rule, Json) and isinstance(response, web.Response) and isinstance(response.body, bytes)):
+    body, rule = await fetch_body(call), READERS[call.route]
+    if not isinstance(rule, Json):
         raise Internal("the response cannot be filtered")
-    return msgspec.json.decode(response.body), msgspec.json.decode(redact_json(rule.kind, response.body))
+    return msgspec.json.decode(body), msgspec.json.decode(redact_json(rule.kind, body))

@@ -16,6 +16,7 @@ from api.types.access import GrantCheck
 from api.types.auth import AuthConfig
 from api.types.container import ContainerBrief
 from api.types.dataplan import DataRequest
+from api.types.firewall import NodeFirewall
 from api.types.labels import COMPOSE_PROJECT_LABEL
 from api.types.network import NetworkCreate
 from api.types.objects import Service, Task
@@ -24,7 +25,7 @@ from api.types.swarm import BUILD_REPOSITORY
 from api.types.volumeviews import RemovalBody
 from base import decoding
 from daemon.access.stack.beforebuild import find_needs
-from daemon.access.stack.call import Call, Rule, fetch_full_and_masked
+from daemon.access.stack.call import Call, Rule, fetch_body, fetch_full_and_masked
 from daemon.access.stack.execgrant import records, tasks
 from manager.access.stack import specs
 from manager.access.stack.ownership import Ownership, stack_of
@@ -86,6 +87,20 @@ async def _compose_containers(call: Call) -> web.StreamResponse:
     _, rows = await fetch_full_and_masked(call)
     covers = call.owner.scope.covers
     return reply(call.request, [row for row in rows if covers((row["Labels"] or {}).get(COMPOSE_PROJECT_LABEL, ""))])
+
+
+async def _own_filtered_ports(call: Call) -> web.StreamResponse:
+    """A deployment reports only on its own services' ports."""
+    nodes = decoding.from_json(await fetch_body(call), list[NodeFirewall])
+    own = {
+        f"{port.published_port}/{port.protocol}"
+        for service in call.owner.view.all(Service)
+        if service.endpoint is not None and call.owner.owns(service.spec.labels)
+        for port in service.endpoint.ports
+    }
+    for node in nodes:
+        node.filtered = [filtered for filtered in node.filtered if filtered.port in own]
+    return reply(call.request, nodes)
 
 
 async def _own_stack(call: Call) -> web.StreamResponse:
@@ -264,7 +279,7 @@ _BY_SPEC: Final = _own_in_full(lambda owner, row: row["Spec"].get("Labels") or {
 _BY_SERVICE: Final = _own_in_full(lambda owner, row: _service_labels(owner, row.get("ServiceID") or row["ID"]))
 RULES: Final[dict[str, Rule]] = {
     "GET /_ping": allow_always,
-    "GET /swarm/firewalls": allow_always,
+    "GET /swarm/firewalls": _own_filtered_ports,
     "GET /swarm/listeners": allow_always,
     "POST /swarm/missing-images": allow_always,
     "GET /info": respond_as_reader,

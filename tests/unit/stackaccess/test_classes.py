@@ -10,12 +10,13 @@ from api.errors import Forbidden
 from api.rules import httplabels, runoptions
 from api.rules.grants import Scope
 from api.server.access.routes import ADMINS, AUDITED, READERS
-from api.server.http import Route
+from api.server.http import Route, reply
 from api.types.build import BuildRequest
 from api.types.container import Ulimit
 from api.types.dataplan import DataRequest, DataService
+from api.types.firewall import FilteredPort, NodeFirewall
 from api.types.labels import STACK_LABEL
-from api.types.objects import Task
+from api.types.objects import Service, Task
 from api.types.secret import DependencySpec, SecretBody
 from api.types.stacks import RevisionBody
 from api.types.swarm import IMAGE_ID_LABEL, NetworkSpec, PinnedImage, ServiceSpec
@@ -292,3 +293,22 @@ async def test_every_route_is_refused_for_another_stack_or_shows_what_readers_se
         assert (await world.ci("GET", "/services/blog_web/logs", X_Shoal_Role="reader"))[0] == 403
         assert set(re.findall("P=([^']+)", str(await world.ok(world.ci, "GET", "/services")))) == {"shop", "<hidden>"}
         assert str(await world.ok(world.ci, "GET", "/configs")).count("eA==") == 1
+
+
+async def test_a_stack_learns_only_which_of_its_own_ports_are_filtered(tmp_path):
+    ports = ["8080/tcp", "8080/udp", "9090/tcp"]
+
+    async def list_firewalls(request):
+        return reply(request, [NodeFirewall(node="m1", filtered=[FilteredPort(port=port) for port in ports])])
+
+    async with world_in(tmp_path, [Route("GET", "/swarm/firewalls", list_firewalls)]) as world:
+        store = world.manager.store
+        async with store.watch(["services"]) as watch:
+            for name, number in (("shop_web", 8080), ("blog_web", 9090)):
+                published = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": number}]}}
+                await world.ok(world.admin, "POST", world.update(name), spec(name, published))
+            while sum(bool(service.endpoint and service.endpoint.ports) for service in store.view().all(Service)) < 2:
+                await watch.next()
+        for client, expected in ((world.admin, ports), (world.ci, ["8080/tcp"])):
+            (node,) = await world.ok(client, "GET", "/swarm/firewalls")
+            assert [filtered["Port"] for filtered in node["Filtered"]] == expected
