@@ -64,6 +64,12 @@ def test_a_running_bypass_is_refused_with_the_next_change():
     assert deploy(keys, earlier(keys | {"deploy": {"labels": ROUTE}}))[1].refusals
 
 
+def test_a_running_bypass_does_not_excuse_another_one():
+    keys = {"ports": [PORT], "deploy": {"labels": PROTECTED}}
+    (refusal,) = deploy(keys | {"ports": [PORT, PORT | {"published": "9090"}]}, earlier(keys))[1].refusals
+    assert "0.0.0.0:9090:80" in refusal
+
+
 @pytest.mark.parametrize("port", [PORT, PORT | {"mode": "host"}, PORT | {"host_ip": "10.0.0.5"}])
 def test_ports_have_no_effect_on_the_hosts_network(port):
     service, result = deploy(HOST | {"ports": [port]})
@@ -109,3 +115,12 @@ def test_an_existing_network_decides_whether_it_is_internal(is_internal):
 def test_a_local_mesh_needs_a_way_to_the_host():
     keys = INSIDE | {"ports": [PORT], "labels": {"shoal.mesh": "local"}}
     assert deploy(keys)[1].refusals == [f"s_a: {exposure.LOCAL_MESH}"]
+
+
+def test_a_host_port_needs_a_way_to_the_host():
+    keys = INSIDE | {"ports": [PORT, {"target": 81, "published": "8081", "mode": "host"}]}
+    refusals = [f"s_a: {exposure.HOST_PORT}"]
+    assert deploy(keys)[1].refusals == deploy(keys | CHANGED, earlier(keys))[1].refusals == refusals
+    assert not deploy(keys, earlier(keys))[1].refusals
+    assert not deploy(keys | {"networks": {"n": None, "open": None}})[1].refusals
+    assert not deploy(INSIDE | {"ports": [PORT]})[1].refusals
