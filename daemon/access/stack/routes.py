@@ -32,6 +32,7 @@ from manager.access.stack.ownership import Ownership, stack_of
 from manager.access.stack.volumes import needs_of_existing
 from manager.controlapi.lookup import find_service, find_task
 from manager.controlapi.networks import find_network
+from manager.httpproxy.routes import config_of
 from worker.engine.builder.scope import is_built_by
 from worker.engine.images.model import no_such_image_error
 from worker.engine.images.reference import combine, parse
@@ -90,7 +91,7 @@ async def _compose_containers(call: Call) -> web.StreamResponse:
 
 
 async def _own_filtered_ports(call: Call) -> web.StreamResponse:
-    """A deployment reports only on its own services' ports."""
+    """A deployment reports only on its own services' ports, and those of the HTTP proxy."""
     nodes = decoding.from_json(await fetch_body(call), list[NodeFirewall])
     own = {
         f"{port.published_port}/{port.protocol}"
@@ -98,6 +99,8 @@ async def _own_filtered_ports(call: Call) -> web.StreamResponse:
         if service.endpoint is not None and call.owner.owns(service.spec.labels)
         for port in service.endpoint.ports
     }
+    proxy = config_of(call.owner.view).listeners
+    own |= {f"{proxy.http_port}/tcp", f"{proxy.https_port}/tcp"}
     for node in nodes:
         node.filtered = [filtered for filtered in node.filtered if filtered.port in own]
     return reply(call.request, nodes)
