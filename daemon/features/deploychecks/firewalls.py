@@ -8,7 +8,6 @@ from api.rules import httplabels, publishing
 from api.types.firewall import FIREWALL_SERVICE, FirewallRequest, NodeFirewall
 from api.types.objects import Node, Service
 from daemon.features.nodeservice import NodeService, ask_all
-from manager.httpproxy.routes import listeners_of
 
 if TYPE_CHECKING:
     from daemon.engine import Engine
@@ -56,6 +55,8 @@ class SwarmFirewalls:
 
 def _list_proxy_ports(view: View, node: Node) -> list[str]:
     """A deployment requests its URLs from within the swarm, so their responses say nothing about the firewall."""
+    from manager.httpproxy.routes import listeners_of  # a host without a swarm does not load the manager
+
     listeners = listeners_of(view, node)
     return [] if listeners is None else [f"{listeners.http_port}/tcp", f"{listeners.https_port}/tcp"]
 

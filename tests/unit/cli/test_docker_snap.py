@@ -28,7 +28,7 @@ def project_with(tmp_path, monkeypatch):
 @pytest.mark.parametrize("program", ["snap", "docker-cli"])
 @pytest.mark.parametrize("failing", ["config", "build"])
 def test_a_failure_names_only_a_snap(project_with, program, failing):
-    project = project_with(program, f'case " $* " in *" {failing} "*) {FAIL};; esac')
+    project = project_with(program, f'case " $* " in *" {failing} "*) {FAIL};; esac; echo "name: shop"')
     with pytest.raises(InvalidArgument) as raised:
         project.build({"web": "{}"}, [])
     assert ("Docker's snap" in raised.value.message) == (program == "snap")

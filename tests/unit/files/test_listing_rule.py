@@ -36,6 +36,7 @@ ALLOWED = (
     "worker/engine/runtime/fastpath.py",
     "worker/engine/runtime/freezer.py",
     "worker/engine/runtime/host.py",
+    "worker/engine/runtime/processtree.py",
     "worker/engine/runtime/warmup.py",
 )
 

@@ -79,6 +79,7 @@ def test_every_label_in_the_source_is_known() -> None:
     assert {name for name in pinned if not names.is_service_label(name)} == {
         "shoal.py",  # a file
         "shoal.follow",
+        "shoal.step",  # a key in the history of an image
         *names.SET_BY_SHOAL,
         *NOT_LABELS,
     }
