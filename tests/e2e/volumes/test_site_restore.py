@@ -169,7 +169,7 @@ def run_the_site(user, pebble, roots):
     assert "the data of cache has no backup" in printed
     assert "warning  backup: the data of cache has no backup" in lab.run("m1", "shoal", "doctor").stdout
 
-    assert "store the key" in user.shoal("m1", "site", "set", *user.source, status=1)
+    assert "pass --yes" in user.shoal("m1", "site", "set", *user.source, status=1)
     user.shoal("m1", "site", "set", *user.source, "--yes")
     schedule = ("--label=shoal.schedule=@every 10s", "--replicas=0", "--restart-condition=none")
     docker(lab, "m1", "service", "create", "-d", "--name=tick", *schedule, "busybox", "true")

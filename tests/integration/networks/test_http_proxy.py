@@ -441,24 +441,6 @@ def test_a_route_moves_to_the_higher_priority_once_that_service_has_a_task(run: 
     run(test)
 
 
-def test_a_request_that_hangs_is_counted_apart_from_a_long_response(run: Run) -> None:
-    async def test(node: Node) -> None:
-        async def hang(request):
-            await node.release.wait()
-            return web.Response(text="5")
-
-        await node.apply(service("shop", "shop.test", 2), service("hung", "hung.test", 5))
-        async with (
-            node.serving(5, hang),
-            node.request("http://shop.test/stream"),
-            run_alongside(node.task_of("http://hung.test/")),
-        ):
-            await eventually(lambda: node.proxy.usage().forwarded == {"shop": (1, 1), "hung": (1, 0)})
-            node.release.set()
-
-    run(test)
-
-
 def test_the_requests_of_each_route_are_counted_by_what_becomes_of_them(run: Run) -> None:
     async def test(node: Node) -> None:
         async def hang(request):

@@ -94,8 +94,8 @@ def node(*parts):
 
 
 def php(*parts):
-    """As the image of WordPress does, it copies the site into the volume that it shares with nginx."""
-    script = "cp index.php /www; exec php-fpm8.2 --nodaemonize --fpm-config /php-fpm.conf"
+    """As the image of WordPress does, its first start copies the site into the volume that it shares with nginx."""
+    script = "[ -e /www/index.php ] || cp index.php /www; exec php-fpm8.2 --nodaemonize --fpm-config /php-fpm.conf"
     settings = {"configs": ["index.php", "php-fpm.conf"], "stop_signal": "SIGQUIT"}
     return program(script, 9000, env(VERSION="$VERSION", PASSWORD="right"), SHARED_FILES, settings, *parts)
 
