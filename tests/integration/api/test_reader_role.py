@@ -101,6 +101,7 @@ def plant(site: Site) -> None:
     values = [{"File": ".env", "Name": "PASSWORD", "Data": data}, {"File": "password.txt", "Data": data}]
     layout = {"Files": ["compose.yaml"], "VariableFiles": [".env"]}
     uses = {"it": {"Fields": [{"Field": "env", "Key": "URL", "Parts": [{"Text": PLANTED}, {"Name": "PASSWORD"}]}]}}
+    uses["it"]["Unstored"] = []
     api.ok("POST", "/swarm/stacks/it/values", {"Token": "t", "Values": values, "Layout": layout, "Uses": uses})
     origin = {"HasStoredValues": True, "Files": ["compose.yaml"], "ChangedValues": ["PASSWORD"]}
     api.ok(
