@@ -23,6 +23,7 @@ from tests.support.https import OUTSIDE, Pebble
 from tests.support.sshlab import laptop_for
 
 HOSTS = ("m1", "m2", "m3")
+QUESTION = b"[y/N] "
 RECEIVER_PORT = "8025"
 
 
@@ -43,23 +44,28 @@ class Reader:
         """Every command must succeed. Returns the output, and remembers the working directory."""
         script = f'mount --bind ~/hosts /etc/hosts\ncd "$(cat ~/cwd)"\n{commands}\npwd >~/cwd\n'
         keyboard, terminal = os.openpty()
+        output = b""
         try:
-            os.write(keyboard, b"y\n" * commands.count("shoal "))
-            done = subprocess.run(
-                self.laptop.command(["bash", "-ec", script]),
+            with subprocess.Popen(
+                self.laptop.command(["timeout", "500", "bash", "-ec", script]),
                 env=self.laptop.environment,
                 stdin=terminal,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
-                text=True,
-                timeout=500,
-            )
+                start_new_session=True,  # so that no question goes to the terminal of the tests
+            ) as shell:
+                while piece := shell.stdout.read1():
+                    asked = output.count(QUESTION)
+                    output += piece
+                    # Not in advance, because shoal exec would read the answers.
+                    os.write(keyboard, b"y\n" * (output.count(QUESTION) - asked))
         finally:
             os.close(keyboard)
             os.close(terminal)
-        print(commands, done.stdout, sep="\n")
-        assert done.returncode == 0, f"{commands}\n{done.stdout}"
-        return done.stdout
+        text = output.decode()
+        print(commands, text, sep="\n")
+        assert shell.returncode == 0, f"{commands}\n{text}"
+        return text
 
 
 @pytest.fixture
