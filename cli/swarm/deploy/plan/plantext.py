@@ -12,7 +12,7 @@ from api.types.datarecords import SLOT
 from api.types.labels import CANARY, MESH, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import has_writable_data, repository_of
-from api.types.swarm import Mount, PortConfig, ServiceSpec, UpdateConfig
+from api.types.swarm import HOST_NETWORK, Mount, PortConfig, ServiceSpec, UpdateConfig
 from api.types.swarm_views import NodeView
 from base.text import parse_whole_number
 from cli.swarm.deploy.model import DATABASE_IMAGES, IMAGE, StackService, mounts_of
@@ -133,6 +133,8 @@ def _advice_for_one_task(spec: ServiceSpec) -> str:
         return "shoal.exclusive allows no second task"
     if spec.host_ports:
         return "A port with mode: host allows no second task on its node"
+    if any(attachment.target == HOST_NETWORK for attachment in spec.task_template.networks):
+        return "The host's network allows no second task on its node"
     if has_writable_data(mounts_of(spec)):
         if repository_of(spec.task_template) in DATABASE_IMAGES:
             return "A database allows no second task on its data"

@@ -10,9 +10,11 @@ from msgspec.structs import replace
 
 from api.rules import httplabels, publishing, runoptions
 from api.types.genericresource import DiscreteResource, GenericResource
-from api.types.labels import AFTER, DEPENDS_ON, DEPLOYED_BY, DNS, VOLUMES
+from api.types.labels import AFTER, DEPENDS_ON, DEPLOYED_BY, DNS, SCHEDULE, VOLUMES
+from api.types.lease import is_exclusive
 from api.types.mountsharing import is_persistent, writable_local_volumes
 from api.types.swarm import (
+    HOST_NETWORK,
     ContainerSpec,
     Driver,
     EndpointSpec,
@@ -67,20 +69,24 @@ class Relations(NamedTuple):
     """Those whose completion another one waits for."""
     link_aliases: Mapping[str, list[str]]
     """By service, the names that the `links` of others give it."""
+    backends: set[str]
+    """Those on which a service with a route depends."""
 
 
 def read_relations(document: Section) -> Relations:
     services = document.get_named_sections("services")
     awaited: set[str] = set()
+    backends: set[str] = set()
     link_aliases: dict[str, list[str]] = {}
     for service in services.values():
-        awaited.update(
-            name for name, has_to_complete in _translate_dependencies(service, services).items() if has_to_complete
-        )
+        dependencies = _translate_dependencies(service, services)
+        awaited.update(name for name, has_to_complete in dependencies.items() if has_to_complete)
+        if httplabels.HOST in service.get_pairs("labels") | service.get_section("deploy").get_pairs("labels"):
+            backends.update(dependencies)
         for link in service.get_texts("links"):
             linked, _, alias = link.partition(":")
             link_aliases.setdefault(linked, []).append(alias)
-    return Relations(services, awaited, link_aliases)
+    return Relations(services, awaited, link_aliases, backends)
 
 
 def translate(
@@ -139,7 +145,7 @@ def translate(
         name=service_name(stack, name), labels=labels, task_template=template, mode=mode, endpoint_spec=endpoint
     )
     return StackService(
-        spec=_with_update_configs(spec, deploy),
+        spec=_with_update_configs(spec, deploy, is_backend=name in relations.backends),
         after=[service_name(stack, other) for other in after],
         restarts_with=[
             service_name(stack, other) for other in after if service.get("depends_on")[other].get("restart")
@@ -345,7 +351,7 @@ def _list_http_ports(service: Section) -> list[int]:
     return sorted({entry.get_integer("target") for entry in entries if entry.text("app_protocol").lower() == "http"})
 
 
-def _with_update_configs(spec: ServiceSpec, deploy: Section) -> ServiceSpec:
+def _with_update_configs(spec: ServiceSpec, deploy: Section, *, is_backend: bool) -> ServiceSpec:
     if spec.mode.is_job:
         for key in ("update_config", "rollback_config"):
             if key in deploy:
@@ -353,7 +359,7 @@ def _with_update_configs(spec: ServiceSpec, deploy: Section) -> ServiceSpec:
         return spec
     policy = spec.task_template.restart_policy
     ends = policy is not None and policy.condition == "none"  # a task that exits with 0 would cause a rollback
-    order = "start-first" if _can_overlap(spec) else "stop-first"
+    order = "start-first" if _can_overlap(spec, is_backend=is_backend) else "stop-first"
     update = _update_config(deploy.get_section("update_config"), "pause" if ends else "rollback", order)
     rollback = _update_config(deploy.get_section("rollback_config"), "pause", update.order)
     return replace(spec, update_config=update, rollback_config=rollback)
@@ -368,7 +374,7 @@ def with_data(service: StackService) -> ServiceSpec:
     return replace(spec, update_config=update, rollback_config=rollback)
 
 
-def _can_overlap(spec: ServiceSpec) -> bool:
+def _can_overlap(spec: ServiceSpec, *, is_backend: bool) -> bool:
     """Whether the service takes requests, and nothing shows that an old and a new task would conflict."""
     task = spec.task_template
     exclusive = (
@@ -376,8 +382,13 @@ def _can_overlap(spec: ServiceSpec) -> bool:
         or spec.host_ports
         or runoptions.options_in(spec.labels)
         or (task.placement is not None and task.placement.max_replicas)
+        or is_exclusive(spec.labels)
+        or any(attachment.target == HOST_NETWORK for attachment in task.networks)
     )
-    return (spec.on_mesh or httplabels.HOST in spec.labels) and not exclusive
+    # A node may have room for only one task with a reservation, and the update would then fail.
+    reserves = task.resources is not None and task.resources.reservations not in (None, Resources())
+    is_called = is_backend and not reserves and SCHEDULE not in spec.labels
+    return (spec.on_mesh or httplabels.HOST in spec.labels or is_called) and not exclusive
 
 
 def _update_config(config: Section, failure_action: str, order: str) -> UpdateConfig:
