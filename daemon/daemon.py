@@ -232,7 +232,7 @@ class Daemon:
             *deploychecks.routes(
                 self._swarm,
                 listeners.list_all,
-                partial(responses.probe_urls, self._swarm),
+                partial(responses.probe_urls, self._swarm, self._engine.networks.request_status),
                 partial(responses.closed_ports, self._swarm),
                 partial(responses.probe_ports, self._swarm),
                 data_changes.list_changing_tasks,

@@ -251,8 +251,8 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     (
         OLD_VERSION_GIVES,
         _make_fixed_hint(
-            "if it needs longer to warm up, set healthcheck.start_period. If the error is intended, or ends only once "
-            "the version has traffic, deploy with --allow-broken-addresses"
+            "if it needs longer to warm up, set healthcheck.start_period. If it waits for a lock of the old task, set "
+            "deploy.update_config.order: stop-first. If the error is intended, deploy with --allow-broken-addresses"
         ),
     ),
     ("No such image", _image_hint),

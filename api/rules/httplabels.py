@@ -137,6 +137,15 @@ def match(routes: Sequence[HttpLabels], host: str, path: str) -> HttpLabels | No
     return None
 
 
+def find_replaced_host(before: HttpLabels, after: HttpLabels, host: str) -> str:
+    """Returns the name of a route in whose place it has got this one, or an empty string. A name that the proxy only
+    redirects says nothing about the program."""
+    old, new = ([name for name in route.hosts if route.policy.redirect in ("", name)] for route in (before, after))
+    if host in old or host not in new:
+        return ""
+    return next((name for name in old if name not in new and not name.startswith("*")), "")
+
+
 def needs_options(all_routes: Sequence[HttpLabels]) -> bool:
     """Whether nodes get these routes of a service nested in `HttpRoute.routes`."""
     return len(all_routes) > 1 or any(route.policy != NO_POLICY for route in all_routes)

@@ -69,6 +69,10 @@ class PageRequest(Record, frozen=True, kw_only=True):
     """The proxy removes this from the path."""
     port: int
     h2c: bool = False
+    paths: list[str] = []
+    """Those of its route. Only a redirect to one of them is followed."""
+    other_paths: list[str] = []
+    """Those of the host name's other routes, which may lie below them."""
 
 
 class ComparedPage(Record, frozen=True, kw_only=True):
@@ -87,7 +91,7 @@ class ResponseCheck(Record, frozen=True, kw_only=True):
     """Of a task that serves."""
     pages: list[ComparedPage]
     limit_s: int = LISTEN_WAIT_S
-    """After a 503 or silence for this long, the task gets the traffic anyway."""
+    """Only a node of release 0.9.0 reads it: after a 503 or silence for this long, it gives the task traffic."""
     grace_s: int = 0
     """Its errors count only this long after the first one."""
     awaited_service: str = ""
@@ -101,7 +105,7 @@ class HeldTimes(Record, frozen=True, kw_only=True):
     error_since: int = 0
     """Since when its errors count."""
     unavailable_since: int = 0
-    """Since when it gives only a 503 or no response."""
+    """Since when it gives only a 503 or no response, as during a warm-up."""
     passing_since: int = 0
 
 
@@ -159,6 +163,10 @@ class UrlResponse(Api, kw_only=True):
     is_loop: bool = False
     final_service: str = ""
     """The other service of the stack to which its redirects lead."""
+    has_failed: bool = False
+    """A request has got no response. Some URLs have an error without being requested."""
+    task_status: int | None = None
+    """Behind an access rule: the result of `/` at one of the tasks, without the proxy."""
 
 
 class PortResponse(Api, kw_only=True):

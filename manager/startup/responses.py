@@ -15,17 +15,16 @@ from msgspec.structs import replace
 
 from api.rules import httplabels
 from api.rules.httplabels import HttpLabels
-from api.types.httpproxy import HttpBackend, HttpListeners
+from api.types.httpproxy import HttpBackend
 from api.types.labels import PORT_CHECK, STACK_LABEL
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import ComparedPage, PageRequest, PortCheck, ResponseCheck
 from api.types.stacks import TIMEOUT_S
 from base.clock import NS
 from manager import canary
-from manager.httpproxy.routes import config_of
+from manager.httpproxy.routes import config_of, routed_services
 from manager.spec import updatestatus
 from manager.startup import exemptions, versions
-from manager.startup.listening import choose_limit_s
 from manager.startup.order import waits_for
 from manager.startup.serving import is_serving
 from manager.store.view import View
@@ -49,16 +48,27 @@ def choose_response_check(view: View, service: Service, task: Task, now: int) ->
     if old is None:
         return None
     address, old_address = _find_address(task, ingress.id), _find_address(old, ingress.id)
-    pages = list(_list_pages(service, task, old, config_of(view).listeners))
+    pages = list(_list_pages(view, service, task, old))
     if not pages or not address or not old_address:
         return None
     return ResponseCheck(
         address=address,
         old_address=old_address,
         pages=pages,
-        limit_s=choose_limit_s(view, service, now),
         grace_s=exemptions.choose_grace_s(view, service, now),
     )
+
+
+def choose_direct_request(view: View, service: Service, route: HttpLabels, host: str) -> tuple[str, PageRequest] | None:
+    """For the check after a rollout. Returns None unless the route has an access rule, and otherwise the address of the
+    newest task that serves, or an empty one, with the request that a new task gets."""
+    ingress = view.ingress()
+    if ingress is None or not route.policy.controls_access or not _reaches_tasks(route, host):
+        return None
+    serving = filter(is_serving, view.tasks_of_service(service.id))
+    task = max(serving, key=lambda task: (task.spec_version, task.id), default=None)
+    address = "" if task is None else _find_address(task, ingress.id)
+    return address, _make_request(view, route, route.backend, host, "/")
 
 
 def is_checked(task: Task) -> bool:
@@ -124,25 +134,42 @@ def _find_address(task: Task, network_id: str) -> str:
     return ""
 
 
-def _list_pages(service: Service, task: Task, old: Task, listeners: HttpListeners) -> Iterator[ComparedPage]:
+def _list_pages(view: View, service: Service, task: Task, old: Task) -> Iterator[ComparedPage]:
     """One for each route that both versions have: its first path, with the first host name that gets requests."""
     old_routes, own_routes = httplabels.routes(_find_last_labels(service, old)), httplabels.routes(old.labels)
-    for route in httplabels.routes(task.labels):
-        path = route.paths[0]
+    asked = set()
+    for route in sorted(httplabels.routes(task.labels), key=lambda route: route.policy.controls_access):
         for host in route.hosts:
-            before = next((other for other in old_routes if host in other.hosts and path in other.paths), None)
-            if before is None or not _reaches_tasks(route, host) or not _reaches_tasks(before, host):
+            before, old_host = _find_earlier_route(old_routes, route, host)
+            if before is None or not _reaches_tasks(route, host) or not _reaches_tasks(before, old_host):
                 continue
-            is_protected = route.policy.controls_access or before.policy.controls_access
             # A protected path such as /admin may rely on the proxy's login, or do something that no visitor may.
-            if path == "/" or not is_protected:
-                old_backend = httplabels.backend_in(own_routes, before, old_routes[0])
-                yield ComparedPage(
-                    new=_make_request(route, route.backend, host, path, listeners),
-                    old=_make_request(before, old_backend, host, path, listeners),
-                    is_protected=is_protected,
-                )
+            is_protected = route.policy.controls_access or before.policy.controls_access
+            path = "/" if is_protected else route.paths[0]
+            old_backend = httplabels.backend_in(own_routes, before, old_routes[0])
+            if (host, path, route.backend) in asked:
+                break
+            asked.add((host, path, route.backend))
+            yield ComparedPage(
+                new=_make_request(view, route, route.backend, host, path),
+                old=_make_request(view, before, old_backend, old_host, path),
+                is_protected=is_protected,
+            )
             break
+
+
+def _find_earlier_route(
+    old_routes: Sequence[HttpLabels], route: HttpLabels, host: str
+) -> tuple[HttpLabels | None, str]:
+    """Also returns its host name. An address belongs to its route, so a renamed host has the name that it replaces."""
+    same_path = [before for before in old_routes if route.paths[0] in before.paths]
+    for before in same_path:
+        if host in before.hosts and before.policy.redirect in ("", host):
+            return before, host
+    for before in same_path:
+        if before.name == route.name and (replaced := httplabels.find_replaced_host(before, route, host)):
+            return before, replaced
+    return None, ""
 
 
 def _find_last_labels(service: Service, old: Task) -> Mapping[str, str]:
@@ -158,15 +185,23 @@ def _reaches_tasks(route: HttpLabels, host: str) -> bool:
     return not route.policy.maintenance and route.policy.redirect in ("", host) and not host.startswith("*")
 
 
-def _make_request(
-    route: HttpLabels, backend: HttpBackend, host: str, path: str, listeners: HttpListeners
-) -> PageRequest:
+def _make_request(view: View, route: HttpLabels, backend: HttpBackend, host: str, path: str) -> PageRequest:
     prefix = ""
     if route.policy.strip_prefix:
         prefixes = [prefix for prefix in route.policy.stripped or route.paths if path.startswith(prefix)]
         prefix = max(prefixes, key=len, default="").rstrip("/")
-    url = listeners.origin(host, tls=route.tls != httplabels.OFF) + path
-    return PageRequest(url=url, prefix=prefix, port=backend.port, h2c=backend.h2c)
+    request = PageRequest(
+        url=config_of(view).listeners.origin(host, tls=route.tls != httplabels.OFF) + path,
+        prefix=prefix,
+        port=backend.port,
+        h2c=backend.h2c,
+    )
+    if route.policy.controls_access:  # its redirects may lead to what no visitor may request
+        return request
+    # With several paths, the proxy may strip another prefix from each.
+    paths = [path] if route.policy.strip_prefix else list(route.paths)
+    claimed = {other for _, claim in routed_services(view) if host in claim.hosts for other in claim.paths}
+    return replace(request, paths=paths, other_paths=sorted(claimed.difference(paths)))
 
 
 def _is_changing(service: Service, tasks: Sequence[Task], now: int) -> bool:

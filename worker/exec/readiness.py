@@ -75,6 +75,8 @@ def pause_s(status: TaskStatus, now_ns: int) -> float:
 def _describe_closed_ports(task: Task, closed: ClosedPort) -> str:
     text = f"port {closed.port} refuses the HTTP proxy's connections"
     if same := [listener for listener in closed.listeners if listener.port == closed.port]:
+        if any(listener.address in ("0.0.0.0", "::") for listener in same):  # it has opened the port just now
+            return f"{text}: the program listens on {_format_listeners(same)}"
         return f"{text}: the program listens on {_format_listeners(same)}. Let it listen on 0.0.0.0:{closed.port}"
     if closed.listeners:
         names = [route.name for route in httplabels.routes(task.labels) if route.backend.port == closed.port]

@@ -55,14 +55,15 @@ def status_while_held(
         return _status_after_pass(check, status, now_ns)
     held = replace(status.held or HeldTimes(since=now_ns), passing_since=0)
     text = _describe_error(error)
-    if error.is_unavailable:
-        held = replace(held, unavailable_since=held.unavailable_since or now_ns)
-        if now_ns - held.unavailable_since >= check.limit_s * NS:
-            return None
-        text += f". It gets traffic anyway after {check.limit_s} s"
-        return replace(status, err=text, port_check=PortCheck.CLOSED, held=held)
     is_excused = bool(check.awaited_service) or now_ns < max(start_period_end_ns, held.since + check.grace_s * NS)
-    held = replace(held, unavailable_since=0, error_since=0 if is_excused else held.error_since or now_ns)
+    # An error after a warm-up's 503 gets its own time. A later 503 does not, or the two could alternate for ever.
+    has_warmed_up = held.unavailable_since == held.since and not error.is_unavailable
+    error_since = 0 if has_warmed_up else held.error_since
+    held = replace(
+        held,
+        unavailable_since=(held.unavailable_since or now_ns) if error.is_unavailable else 0,
+        error_since=0 if is_excused else error_since or now_ns,
+    )
     # The updater has acted on a failure, so the update of another service does not take it back.
     has_failed = status.port_check is PortCheck.FAILED
     if has_failed or (not is_excused and now_ns - held.error_since >= pagestatus.tolerance_s(error.status) * NS):
@@ -82,6 +83,5 @@ def _status_after_pass(check: ResponseCheck, status: TaskStatus, now_ns: int) ->
 
 
 def _describe_error(error: PageError) -> str:
-    result = "no response" if error.status == NO_RESPONSE else pagestatus.describe_status(error.status)
-    old_result = pagestatus.describe_status(error.old_status)
+    result, old_result = pagestatus.describe_page(error.status), pagestatus.describe_status(error.old_status)
     return f"it gets no traffic, because {error.url} gives {result}, {OLD_VERSION_GIVES} {old_result}"

@@ -6,7 +6,7 @@ same host name, and only to routes of the same stack.
 
 from __future__ import annotations
 
-import asyncio
+from functools import partial
 from http import HTTPStatus
 from urllib.parse import urlsplit
 
@@ -14,10 +14,9 @@ from api.rules import httplabels
 from api.types.httpproxy import HttpPolicy
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
-from api.types.readiness import UrlResponse
+from api.types.readiness import RESPONSE_S, UrlResponse
+from base.http.pages import REDIRECTS_MAX, request_page
 from daemon.features.deploychecks import connections
-from daemon.features.deploychecks.connections import RESPONSE_S, ResponseHead
-from daemon.features.deploychecks.redirects import REDIRECTS_MAX, Cookies, find_next_url
 from manager.httpproxy.routes import config_of
 from manager.overview.destinations import find_receiver_of_path
 from manager.store.view import View
@@ -30,52 +29,44 @@ class PageCheck:
         self._service = service
         self._address = address
         self._response = response
-        self._cookies = Cookies()
 
     async def run(self) -> None:
-        response = self._response
-        if not self._address:
-            response.error = "no node that is up runs the HTTP proxy"
-            return
+        response, listeners = self._response, config_of(self._view).listeners
         if response.host.startswith("*"):
             response.error = "a wildcard is not requested"
             return
-        try:
-            await self._follow(f"{response.url}/")
-        except TimeoutError:
+        if not self._address:
+            response.error, response.has_failed = "no node that is up runs the HTTP proxy", True
+            return
+        origins = [listeners.origin(response.host, tls=tls) for tls in (False, True)]
+        fetch = partial(connections.fetch_head, self._address)
+        page = await request_page(f"{response.url}/", origins, fetch, self._may_follow, RESPONSE_S)
+        response.status, response.is_loop = page.status, page.is_loop
+        if self._is_from_program(page.final_url, page.final_status):
+            response.final_status = page.final_status
+        found = find_receiver_of_path(self._view, response.host, urlsplit(page.final_url).path)
+        if found is not None and found[0].id != self._service.id and page.final_url.rstrip("/") != response.url:
+            response.final_service = found[0].spec.name
+        if page.is_loop:
+            response.redirect_error = f"more than {REDIRECTS_MAX} redirects"
+        elif isinstance(page.error, TimeoutError):
             self._record_error(f"no response within {RESPONSE_S:g} s")
-        except (OSError, ValueError) as error:
-            self._record_error(f"no response from the proxy at {self._address}: {error}")
+        elif page.error is not None:
+            self._record_error(f"no response from the proxy at {self._address}: {page.error}")
 
     def _record_error(self, text: str) -> None:
+        self._response.has_failed = True
         if self._response.status:
             self._response.redirect_error = text
         else:
             self._response.error = text
 
-    async def _follow(self, url: str) -> None:
-        response, listeners = self._response, config_of(self._view).listeners
-        origins = [listeners.origin(response.host, tls=tls) for tls in (False, True)]
-        for _ in range(1 + REDIRECTS_MAX):
-            head = await self._fetch(url)
-            response.status = response.status or head.status
-            policy = self._find_own_policy(url)
-            if policy is None or _may_be_from_proxy(policy, head.status):
-                return
-            url = find_next_url(url, head, origins)
-            if not url or self._find_own_policy(url) is None:
-                response.final_status = head.status
-                return
-            receiver, _ = find_receiver_of_path(self._view, response.host, urlsplit(url).path) or (self._service, None)
-            response.final_service = "" if receiver.id == self._service.id else receiver.spec.name
-        response.is_loop = True
-        response.redirect_error = f"more than {REDIRECTS_MAX} redirects"
+    def _may_follow(self, url: str, status: int, next_url: str) -> bool:
+        return self._is_from_program(url, status) and self._find_own_policy(next_url) is not None
 
-    async def _fetch(self, url: str) -> ResponseHead:
-        async with asyncio.timeout(RESPONSE_S):
-            head = await connections.fetch_head(self._address, url, self._cookies.format_header(url))
-        self._cookies.store(url, head)
-        return head
+    def _is_from_program(self, url: str, status: int) -> bool:
+        policy = self._find_own_policy(url)
+        return policy is not None and not _may_be_from_proxy(policy, status)
 
     def _find_own_policy(self, url: str) -> HttpPolicy | None:
         """Returns the options of the URL's route, or None if something other than this stack serves it."""

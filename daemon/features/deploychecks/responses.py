@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
+from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from api.rules import httplabels, publishing
 from api.types.objects import Node, NodeState, Service
-from api.types.readiness import PortRequest, PortResponse, UrlResponse
+from api.types.readiness import RESPONSE_S, PageRequest, PortRequest, PortResponse, UrlResponse
 from base.hostport import join_host_port
 from daemon.features.deploychecks import connections
 
@@ -15,19 +17,30 @@ if TYPE_CHECKING:
     from daemon.swarm.swarm import Swarm
 
 
-async def probe_urls(swarm: Swarm, service: Service) -> list[UrlResponse]:
-    """One for each host name of each route, with its first path. The names need not resolve yet."""
+RequestStatus = Callable[[str, PageRequest], Awaitable[int]]
+
+
+async def probe_urls(swarm: Swarm, request_status: RequestStatus, service: Service) -> list[UrlResponse]:
+    """One for each host name of each route, with its first path. The names need not resolve yet. `request_status`: asks
+    a task directly, for a route whose access rule turns the check away."""
     # A host without a swarm does not load the manager.
     from daemon.features.deploychecks.pages import PageCheck
     from manager.httpproxy.routes import config_of, listeners_of
     from manager.overview import destinations
+    from manager.startup.responses import choose_direct_request
 
     view, own_id = swarm.manager().store.view(), swarm.info().node_id
     ready = [node for node in view.all(Node) if node.status.state is NodeState.READY]
     proxies = [node for node in ready if listeners_of(view, node) is not None]
     proxy = min(proxies, key=lambda node: (node.id != own_id, node.spec.availability != "active"), default=None)
     address = "" if proxy is None else proxy.status.addr
-    responses = []
+    responses, direct = [], []
+
+    async def ask_task(response: UrlResponse, task_address: str, request: PageRequest) -> None:
+        response.task_status = (
+            await request_status(task_address, request) if task_address else HTTPStatus.BAD_GATEWAY.value
+        )
+
     for route in httplabels.routes(service.spec.labels):
         for host in route.hosts:
             origin = config_of(view).listeners.origin(host, tls=route.tls != httplabels.OFF)
@@ -38,9 +51,11 @@ async def probe_urls(swarm: Swarm, service: Service) -> list[UrlResponse]:
             # A request would make the proxy report the service as refusing, although no visitor uses that route.
             if destinations.is_port_closed(view, receiver, receiving_route):
                 response.error = f"port {receiving_route.backend.port} is closed"
+            elif not response.served_by and (found := choose_direct_request(view, service, route, host)):
+                direct.append(ask_task(response, *found))
             responses.append(response)
     checks = [PageCheck(view, service, address, response) for response in responses if not response.error]
-    await asyncio.gather(*(check.run() for check in checks))
+    await asyncio.gather(*direct, *(check.run() for check in checks))
     return responses
 
 
@@ -54,7 +69,7 @@ async def closed_ports(swarm: Swarm, service: Service) -> list[int]:
 async def probe_ports(swarm: Swarm, service: Service, request: PortRequest) -> list[PortResponse]:
     """Requests `/` at those of the named ports that the service publishes, and that can be tried."""
     addresses = _find_port_addresses(swarm, service)
-    timeout_s = connections.SLOW_RESPONSE_S if request.is_patient else connections.RESPONSE_S
+    timeout_s = connections.SLOW_RESPONSE_S if request.is_patient else RESPONSE_S
     return await asyncio.gather(
         *(_probe_port(addresses[port], port, timeout_s) for port in addresses if port in request.ports)
     )

@@ -46,8 +46,20 @@ def test_both_versions_get_the_request_that_the_proxy_would_send_them():
     check = choose(old, ROUTE | {"path": "/api", "port": "8000", "protocol": "h2c", "tls": "off"})
     assert (check.address, check.old_address) == ("10.0.0.6", "10.0.0.5")
     (page,) = check.pages
-    assert page.old == PageRequest(url="https://shop.test/api/", prefix="/api", port=80)
-    assert page.new == PageRequest(url="http://shop.test/api/", port=8000, h2c=True)
+    assert page.old == PageRequest(url="https://shop.test/api/", prefix="/api", port=80, paths=["/api/"])
+    assert page.new == PageRequest(url="http://shop.test/api/", port=8000, h2c=True, paths=["/api/"])
+
+
+def test_a_renamed_host_is_compared_with_the_name_that_it_replaces():
+    (page,) = choose(ROUTE, ROUTE | {"host": "other.test"}).pages
+    assert (page.old.url, page.new.url) == ("https://shop.test/", "https://other.test/")
+
+
+def test_no_redirect_is_followed_to_another_route_or_behind_an_access_rule():
+    route = ROUTE | {"route.debug.path": "/debug", "route.debug.port": "9229"}
+    request = choose(route, route).pages[0].new
+    assert (request.paths, request.other_paths) == (["/"], ["/debug/"])
+    assert choose(ROUTE, ROUTE | {"allow": "10.0.0.0/8"}).pages[0].new.paths == []
 
 
 @pytest.mark.parametrize(
@@ -58,6 +70,7 @@ def test_both_versions_get_the_request_that_the_proxy_would_send_them():
         ({"route.api.path": "/api,/v1"}, ["https://shop.test/", "https://shop.test/api/"]),
         ({"allow": "10.0.0.0/8"}, ["https://shop.test/"]),
         ({"route.admin.path": "/admin", "route.admin.allow": "10.0.0.0/8"}, ["https://shop.test/"]),
+        ({"path": "/admin", "allow": "10.0.0.0/8"}, ["https://shop.test/"]),
         ({"maintenance": "true"}, []),
         ({"redirect": "other.test"}, []),
         ({"host": "*.shop.test", "tls": "internal"}, []),
@@ -71,7 +84,7 @@ def test_each_route_that_reaches_the_task_is_asked_once(route, urls):
 @pytest.mark.parametrize(
     "arguments",
     [
-        pytest.param({"new_route": ROUTE | {"host": "other.test"}}, id="no route that both have"),
+        pytest.param({"new_route": ROUTE | {"path": "/other"}}, id="no route that both have"),
         pytest.param({"old_image": ""}, id="the same version"),
         pytest.param({"old_state": TaskState.FAILED}, id="nothing serves"),
         pytest.param({"stop_first": True}, id="the only old task stops first"),
@@ -126,8 +139,10 @@ def play(status_at, *, awaits_until=0, start_period=0, check=CHECK):
         (lambda second: 200, {"awaits_until": 100}, ("runs", 1)),
         (lambda second: 500, {}, ("fails", 21)),
         (lambda second: 502, {}, ("fails", 61)),
-        (lambda second: 503, {}, ("runs", 61)),
-        (lambda second: NO_RESPONSE, {"check": replace(CHECK, limit_s=10)}, ("runs", 11)),
+        (lambda second: 503, {}, ("fails", 61)),
+        (lambda second: NO_RESPONSE, {}, ("fails", 61)),
+        pytest.param(lambda second: 503 if second < 41 else 200, {}, ("runs", 41), id="a warm-up"),
+        pytest.param(lambda second: 503 if second < 41 else 500, {}, ("fails", 61), id="an error after a warm-up"),
         (lambda second: 500, {"start_period": 50}, ("fails", 70)),
         (lambda second: 500, {"awaits_until": 100}, ("fails", 120)),
         (lambda second: 500, {"check": replace(CHECK, grace_s=65)}, ("fails", 86)),
@@ -147,7 +162,7 @@ def test_the_end_of_the_wait(status_at, options, expected):
 
 
 @pytest.mark.virtual_time
-async def test_a_hanging_old_version_delays_no_fix_and_is_asked_once():
+async def test_a_hanging_old_version_delays_no_fix():
     requests = []
 
     async def request_status(address, request):
@@ -163,4 +178,17 @@ async def test_a_hanging_old_version_delays_no_fix_and_is_asked_once():
         assert await pages.find_error([]) is None
         assert loop.time() - began_s < 1
     assert await pages.find_error([]) is None
-    assert sorted(requests) == ["new", "old"]
+    assert requests.count("old") == 3
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(("bad_responses", "is_held"), [(1, True), (4, True), (100, False)])
+async def test_a_few_bad_responses_of_the_old_version_do_not_end_the_hold(bad_responses, is_held):
+    old = iter([500] * bad_responses)
+
+    async def request_status(address, request):
+        return next(old, 200) if address == "old" else 500
+
+    pages = PageComparison(CHECK, request_status)
+    await pages.ask_old_version()
+    assert (await pages.find_error([]) is not None) == is_held

@@ -2,10 +2,13 @@
 
 import asyncio
 import contextlib
+from urllib.parse import urlsplit
 
 import pytest
 
+from api.rules import pagestatus
 from api.types.readiness import NO_RESPONSE, PageRequest
+from base.http.heads import ResponseHead
 from lab.paths import TOOLS
 from worker.engine.networks.httpproxy import pagerequest
 from worker.engine.syscalls import netns
@@ -46,16 +49,51 @@ async def ask(response, **options):
     return status, lines
 
 
+PAGES = {
+    "/shop/": ResponseHead(302, "/shop/login", ("session=1",)),
+    "/shop/plain/": ResponseHead(302, "http://shop.test/shop/login"),
+    "/shop/loop/": ResponseHead(301, "https://shop.test/shop/loop/"),
+    "/shop/away/": ResponseHead(302, "https://login.test/shop/login"),
+    "/shop/other/": ResponseHead(302, "/shop/blog/first"),
+    "/shop/up/": ResponseHead(302, "/"),
+    "/shop/bare": ResponseHead(200),
+}
+
+
+@pytest.mark.parametrize(
+    ("path", "status"),
+    [
+        ("/shop/", 500),
+        ("/shop/plain/", 401),
+        ("/shop/loop/", pagestatus.LOOP),
+        ("/shop/away/", 302),
+        ("/shop/other/", 302),
+        ("/shop/up/", 302),
+        ("/shop/bare/", 200),
+        ("/shop/missing/", 404),
+    ],
+)
+async def test_only_redirects_within_the_route_are_followed(path, status):
+    async def fetch(url, cookies):
+        if urlsplit(url).path == "/shop/login":
+            return ResponseHead(500 if cookies == "session=1" else 401)
+        return PAGES.get(urlsplit(url).path, ResponseHead(404))
+
+    request = PageRequest(url=f"https://shop.test{path}", port=80, paths=["/shop/"], other_paths=["/", "/shop/blog/"])
+    assert await pagerequest.follow(request, fetch) == status
+
+
 async def test_the_request_has_the_headers_of_the_proxy():
     _, lines = await ask(b"", prefix="/api")
     assert lines[0] == "GET / HTTP/1.1"
-    assert {"host: shop.test", "x-forwarded-proto: https", "x-forwarded-prefix: /api"} <= set(lines)
+    assert {"Host: shop.test", "x-forwarded-proto: https", "x-forwarded-prefix: /api"} <= set(lines)
 
 
 @pytest.mark.parametrize(
     ("response", "status"),
     [
         (b"HTTP/1.0 500 Oops\r\n", 500),
+        (b"HTTP/1.1 302 Found\r\nLocation: /api/\r\n\r\n", 302),
         (b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\nHTTP/1.1 200 OK\r\n\r\n", 200),
         (b"", 502),
         (b"-ERR unknown command\r\n", 502),

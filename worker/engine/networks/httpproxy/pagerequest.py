@@ -1,59 +1,76 @@
-"""Requests a page straight from a task, as the HTTP proxy would for an anonymous visitor. Only the status is read."""
+"""Requests a page straight from a task, as the HTTP proxy would for an anonymous visitor."""
 
 from __future__ import annotations
 
 import asyncio
-import re
 import socket
+from collections.abc import Awaitable, Callable
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from api.rules import pagestatus
 from api.types.readiness import NO_RESPONSE, RESPONSE_S, USER_AGENT, PageRequest
-from base.http import http2
+from base.http import heads, pages
 from worker.engine.syscalls import netns
 
 CONNECT_S: Final = 1.5
-READ_BYTES: Final = 64 * 1024
-_STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] ([1-9]\d\d)")
-_EARLY_STATUSES: Final = (100, 102, 103)
-"""The real response follows these."""
 
 
 async def request_status(namespace: Path, address: str, request: PageRequest) -> int:
-    """Connects from the namespace. Returns 502 without a connection or a valid response, as the proxy does, and
-    `NO_RESPONSE` if the task stays silent."""
+    """Connects from the namespace. Returns as `follow`."""
+    return await follow(request, partial(_fetch_head, namespace, address, request))
+
+
+async def follow(request: PageRequest, fetch: Callable[[str, str], Awaitable[heads.ResponseHead]]) -> int:
+    """Returns the status at the end of the route's own redirects: 502 without a connection or a valid response, as the
+    proxy gives, `NO_RESPONSE` if the task stays silent, or `pagestatus.LOOP`."""
+    parts = urlsplit(request.url)
+    # The proxy sends a visitor from HTTP back to HTTPS.
+    origins = [f"{parts.scheme}://{parts.netloc}", *([f"http://{parts.hostname}"] if parts.scheme == "https" else ())]
+    page = await pages.request_page(request.url, origins, fetch, lambda _, __, url: _is_own(request, url), RESPONSE_S)
+    if page.error is not None:
+        return NO_RESPONSE if isinstance(page.error, TimeoutError) else HTTPStatus.BAD_GATEWAY.value
+    return pagestatus.LOOP if page.is_loop else page.final_status
+
+
+def _is_own(request: PageRequest, url: str) -> bool:
+    path = f"{urlsplit(url).path}/"
+    prefixes = [prefix for prefix in (*request.other_paths, *request.paths) if path.startswith(prefix)]
+    return max(prefixes, key=len, default="") in request.paths
+
+
+async def _fetch_head(
+    namespace: Path, address: str, request: PageRequest, url: str, cookies: str
+) -> heads.ResponseHead:
+    """The labels' checks and `base.http.pages` allow no character in a URL or a cookie that could end a line."""
     try:
-        reader, writer = await _connect(namespace, address, request.port)
-    except OSError:  # also a timeout
-        return HTTPStatus.BAD_GATEWAY.value
-    try:
-        async with asyncio.timeout(RESPONSE_S):
-            exchange = _exchange_http2 if request.h2c else _exchange_http1
-            return await exchange(reader, writer, request)
+        streams = await _connect(namespace, address, request.port)
     except TimeoutError:
-        return NO_RESPONSE
-    except (OSError, ValueError, http2.Broken):
-        return HTTPStatus.BAD_GATEWAY.value
+        raise ConnectionError("no connection") from None
+    origin, target = urlsplit(request.url), pages.target_of(url).removeprefix(request.prefix)
+    target = target if target.startswith("/") else f"/{target}"
+    headers = [*_list_headers(request, streams[1]), *([("cookie", cookies)] if cookies else ())]
+    try:
+        if request.h2c:
+            return await heads.exchange_http2(streams, origin.scheme, origin.netloc, target, headers)
+        return await heads.exchange_http1(streams, origin.netloc, target, headers)
     finally:
-        writer.transport.abort()
+        streams[1].transport.abort()
 
 
-async def _connect(namespace: Path, address: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def _connect(namespace: Path, address: str, port: int) -> heads.Streams:
     client = await asyncio.to_thread(netns.call, namespace, socket.socket)
     try:
         client.setblocking(False)
         async with asyncio.timeout(CONNECT_S):
             await asyncio.get_running_loop().sock_connect(client, (address, port))
-        return await asyncio.open_connection(sock=client, limit=READ_BYTES)
+        return await asyncio.open_connection(sock=client, limit=heads.BYTES_MAX)
     except BaseException:
         client.close()
         raise
-
-
-def _path_of(request: PageRequest) -> str:
-    return urlsplit(request.url).path.removeprefix(request.prefix)
 
 
 def _list_headers(request: PageRequest, writer: asyncio.StreamWriter) -> list[tuple[str, str]]:
@@ -71,31 +88,3 @@ def _list_headers(request: PageRequest, writer: asyncio.StreamWriter) -> list[tu
     if request.prefix:
         headers.append(("x-forwarded-prefix", request.prefix))
     return headers
-
-
-async def _exchange_http1(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, request: PageRequest) -> int:
-    """The labels' checks allow no character in a host name or a path that could end a line."""
-    headers = [("host", urlsplit(request.url).netloc), *_list_headers(request, writer), ("connection", "close")]
-    lines = [f"GET {_path_of(request)} HTTP/1.1", *(f"{name}: {value}" for name, value in headers)]
-    writer.write("\r\n".join([*lines, "", ""]).encode())
-    while (match := _STATUS_LINE.match(await reader.readline())) is not None:
-        if int(match[1]) not in _EARLY_STATUSES:
-            return int(match[1])
-        while (await reader.readline()).strip():
-            pass
-    raise ValueError("no HTTP response")
-
-
-async def _exchange_http2(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, request: PageRequest) -> int:
-    parts, frames = urlsplit(request.url), http2.Frames()
-    target = [(":method", "GET"), (":scheme", parts.scheme), (":authority", parts.netloc), (":path", _path_of(request))]
-    exchange, head = frames.open([*target, *_list_headers(request, writer)])
-    _, end = frames.encode_data(exchange, memoryview(b""), last=True)
-    writer.write(frames.connection_preface() + head + end)
-    while not exchange.ended and (data := await reader.read(READ_BYTES)):
-        reply, _ = frames.receive(data)
-        writer.write(reply)
-        status = int(exchange.said.get(":status", HTTPStatus.CONTINUE))
-        if HTTPStatus.OK <= status < 1000:
-            return status
-    raise ValueError("no HTTP response")
