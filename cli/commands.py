@@ -60,7 +60,7 @@ GROUPS: Final = {
         "exec": Command("run a command in a running task, on any node", "swarm.execute:main"),
         "forward": Command("forward a local port to a task", "swarm.forward:main"),
         "run": Command("run a one-off command with a service's settings", "swarm.oneoff.command:main"),
-        "promote": Command("update all tasks of a service to its canary", "swarm.status:promote"),
+        "promote": Command("update all tasks of a service to its canary", "swarm.stacks.updates:promote"),
         "plan": Command("preview what `docker stack deploy` would change", "swarm.plan:main"),
     },
     "The swarm": {

@@ -9,7 +9,7 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Final, Protocol
 
 from api.errors import Cancelled, InvalidArgument
 from cli import output, prompt
@@ -22,8 +22,13 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
 
 
+class Confirmable(Protocol):
+    @property
+    def yes(self) -> bool: ...
+
+
 def require(
-    args: argparse.Namespace, statement: str = "", *, outcome: str = "nothing was changed", question: str = "Continue?"
+    args: Confirmable, statement: str = "", *, outcome: str = "nothing was changed", question: str = "Continue?"
 ) -> None:
     """Returns once the user has confirmed. Raises InvalidArgument without a terminal, and Cancelled after a no.
 

@@ -60,7 +60,7 @@ class Limit(NamedTuple):
 SECTIONS: dict[str, list[Limit]] = {
     "Deployments": [
         Limit("a rollout, and each wait before it (`--timeout`)", "api.types.stacks.TIMEOUT_S", seconds),
-        Limit("the wait for a node with room for a task", "cli.swarm.deploy.apply.rollout.UNSCHEDULABLE_S", seconds),
+        Limit("the wait for a node with room for a task", "api.rules.rollout.decide.UNSCHEDULABLE_S", seconds),
         Limit("failures of one replica that fail a new service", "api.rules.rollout.judge.FAILURES_MAX", count),
         Limit(
             "the time that a new task is watched (`update_config.monitor`)", "api.types.swarm.MONITOR_NS", nanoseconds
@@ -70,7 +70,7 @@ SECTIONS: dict[str, list[Limit]] = {
             "manager.spec.updatestatus.EARLY_MAX_NS",
             nanoseconds,
         ),
-        Limit("the time that a changed worker is watched", "cli.swarm.deploy.apply.crashes.WORKER_S", seconds),
+        Limit("the time that a changed worker is watched", "api.rules.rollout.decide.WORKER_S", seconds),
         Limit(
             "how long a URL that worked may give a program's error once the new version has all traffic",
             "api.rules.pagestatus.ERROR_S",
@@ -83,12 +83,10 @@ SECTIONS: dict[str, list[Limit]] = {
         ),
         Limit(
             "how much of another service's `start_period` is added to these times",
-            "cli.swarm.deploy.apply.verdict.OTHER_START_PERIOD_S",
+            "api.rules.rollout.decide.OTHER_START_PERIOD_S",
             seconds,
         ),
-        Limit(
-            "redirects that the check of a page follows", "daemon.features.deploychecks.redirects.REDIRECTS_MAX", count
-        ),
+        Limit("redirects that the check of a page follows", "base.http.pages.REDIRECTS_MAX", count),
         Limit(
             "how long a task without a route may wait until it listens", "api.types.readiness.LISTEN_WAIT_S", seconds
         ),

@@ -28,7 +28,7 @@ class Result(enum.StrEnum):
     """Its client has gone without reporting a result."""
     SUCCEEDED = "succeeded"
     SUBMITTED = "submitted"
-    """Its client did not wait for the rollout."""
+    """Live, without evidence of a success: its client did not wait, or it has a failure and is live but broken."""
     FAILED = "failed"
     REVERTED = "reverted"
     """It failed, and `--atomic` restored the earlier services."""
@@ -85,6 +85,8 @@ class Failure(Api, kw_only=True):
 
     reason: list[str] = []
     """The lines of the command's error."""
+    public_reason: list[str] = []
+    """The same lines for readers, without what they quote. Empty if release 0.9.0 has recorded the failure."""
     log: list[str] = []
     """The last output of the tasks that have failed."""
     not_deployed: list[str] = []
@@ -160,6 +162,8 @@ class StackRevision(Record, frozen=True, kw_only=True):
     pending: PendingVerdict | None = None
     """None if it has a result, or if the leader would not give its verdict."""
     judged_by_leader: bool = False
+    failed_canaries: list[str] = []
+    """The services whose canary, or its promotion, the managers have rolled back after the deployment had ended."""
 
 
 class LockBody(Api, kw_only=True):
@@ -246,6 +250,13 @@ class RevisionView(Api, kw_only=True):
     """It is interrupted, and the leader has yet to give its verdict."""
     check_failed: bool = False
     """It is interrupted, and the leader could not run its check."""
+
+    failed_canaries: list[str] = []
+    """As in `StackRevision`."""
+
+    @property
+    def is_live_but_broken(self) -> bool:
+        return self.result is Result.SUBMITTED and self.failure is not None
 
     def commit_of(self, service: str) -> str:
         return self.other_commits.get(service, self.commit)

@@ -17,11 +17,13 @@ class Restoration(Spec, frozen=True, kw_only=True):
     """What was known when the deployment failed. A restoration that is interrupted continues from this."""
 
     returning: list[str] | None = None
-    """After a broken address or a late crash: the services that go back without `--atomic`. Otherwise None."""
+    """The services that go back without `--atomic`, beside those that the managers have rolled back."""
     left_starting: list[str] = []
-    """This and the following are as in `cli.swarm.deploy.plan.changes.Changes`."""
+    """Those with data whose new task may be migrating it, and so must not be stopped."""
     serving: list[str] = []
+    """Those of which a new task ran, also if the managers were still watching their update."""
     ready: list[str] = []
+    """Those whose tasks ran as planned."""
 
 
 class PendingVerdict(Spec, frozen=True, kw_only=True):

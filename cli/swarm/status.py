@@ -1,4 +1,4 @@
-"""`shoal status [SERVICE]` and `shoal promote SERVICE`: the state of service labels, which the docker CLI hides."""
+"""`shoal status [SERVICE]`: the state of service labels, which the docker CLI hides."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from cli import output
 from cli.output import format_time, make_printable
 from cli.parser import SERVICE, STACK, Parser
 from cli.swarm.common import project
-from cli.swarm.common.connection import connect, service_path
+from cli.swarm.common.connection import connect
 from cli.swarm.common.services import services_of_stack
 from cli.swarm.site import protection
 from cli.swarm.site.backup import warn_about
@@ -118,17 +118,6 @@ def _note_protection(client: Client) -> None:
     if last := protection.last_backup(report, time.time_ns()):
         output.note(last)
     warn_about(report)
-
-
-def promote(words: Sequence[str]) -> str:
-    parser = Parser("promote", "Update all tasks of a service to the spec of its canary.", ["shop_web"])
-    parser.add_argument("service", metavar=SERVICE, help="name or ID")
-    parser.add_target()
-    args = parser.parse(words)
-    with connect(args, changes=True) as client:
-        args.service = project.full_name(client, args.service)
-        client.request("POST", f"{service_path(args.service)}/promote")
-    return f"{args.service} is promoted; shoal status {args.service} shows the rollout"
 
 
 # --- all services -----------------------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.apply.progress import describe_task_reason
+from cli.swarm.deploy.progress import describe_task_reason
 from cli.swarm.nodes.state import name_of
 
 UNSCHEDULABLE_S: Final = 20.0

@@ -34,15 +34,17 @@ def deployment_problems(view: View, now: int) -> Iterator[Problem]:
 
 
 def _may_be_reported(revision: StackRevision) -> bool:
-    return revision.result is Result.RUNNING or (revision.judged_by_leader and not revision.result.is_good)
+    return revision.result is Result.RUNNING or (revision.judged_by_leader and revision.result is not Result.SUCCEEDED)
 
 
 def _describe_failure(last: StackRevision) -> Problem:
-    """The reason stays in the history, because it can quote a program's output."""
+    """Only Shoal's own words go into an alert, because the whole reason can quote a program's output."""
     restored = ", and has restored the stack" if last.result is Result.REVERTED else ""
     why = f"its client had gone, so the leader has checked revision {last.number}{restored}"
+    if last.failure is not None and last.failure.public_reason[1:]:
+        why += f". {last.failure.public_reason[1]}"
     hint = f"read the reason with shoal history {last.stack} {last.number}, and deploy a fix"
-    if last.result is Result.FAILED:
+    if last.result is not Result.REVERTED:
         hint += f", or run shoal rollback {last.stack}"
     return swarm_problem("deployment-failed", f"The deployment of {last.stack} has failed", why, hint, part=last.stack)
 

@@ -166,6 +166,7 @@ class StackApi:
                     failure=revision.failure,
                     origin=revision.origin,
                     other_commits=revision.other_commits,
+                    failed_canaries=history.list_failed_canaries(view, revision, is_last=revision is revisions[-1]),
                     judged_by_leader=revision.judged_by_leader,
                     awaits_leader=left and revision is revisions[-1] and takeover.awaits_verdict(revision, now),
                     check_failed=left and revision.pending is not None and bool(revision.pending.error),

@@ -16,6 +16,7 @@ from api.types.swarm import ServiceMode, ServiceSpec
 from base.clock import NS
 from manager import canary
 from manager.httpproxy.routes import find_taken_hosts
+from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal
 from manager.store.tables import encode
 from manager.store.view import View
@@ -62,6 +63,20 @@ def taken_hosts(view: View, services: Sequence[Service], revision: StackRevision
 
 def waiting_canaries(view: View, stack: str) -> list[str]:
     return sorted(service.spec.name for service in services_of(view, stack) if canary.promoted_spec(service))
+
+
+def list_failed_canaries(view: View, revision: StackRevision, *, is_last: bool) -> list[str]:
+    """Returns `StackRevision.failed_canaries`. The services show them until the next revision stores them."""
+    if not is_last:
+        return revision.failed_canaries
+    failed = set(revision.failed_canaries)
+    for spec in revision.services:
+        service = view.service_named(spec.name)
+        if spec.name in revision.unpromoted and service is not None and service.update_status is not None:
+            has_failed = bool(service.update_status.failure) and updatestatus.has_turned_back(service, revision.time)
+            if has_failed and not _is_promoted(view, spec):
+                failed.add(spec.name)
+    return sorted(failed)
 
 
 def unpromoted_by_revision(view: View, stack: str) -> dict[int, list[str]]:

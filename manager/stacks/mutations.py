@@ -111,8 +111,10 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     room = 2 * history.REVISION_BYTES_MAX - sum(len(encode(written)) for written in added)
     unpromoted = history.unpromoted_by_revision(batch.view, stack)
     for earlier in reversed(revisions):
-        if unpromoted[earlier.number] != earlier.unpromoted and (size := len(encode(earlier))) <= room:
-            added.append(replace(earlier, unpromoted=unpromoted[earlier.number]))
+        failed = history.list_failed_canaries(batch.view, earlier, is_last=earlier is revisions[-1])
+        updated = replace(earlier, unpromoted=unpromoted[earlier.number], failed_canaries=failed)
+        if updated != earlier and (size := len(encode(earlier))) <= room:
+            added.append(updated)
             room -= size
     lock = replace(lock, allows_closed_ports=operation.allow_closed_ports, ignores_majority=operation.ignore_majority)
     if operation.verdict is not None and 0 < operation.verdict.timeout_s <= takeover.TIMEOUT_MAX_S:
@@ -202,7 +204,7 @@ def _finish_revision(operation: ops.FinishRevision, batch: Batch) -> int:
         has_run = operation.result is Result.SUCCEEDED and service.spec.name in lock.accepting
         if (settled := records.settle_after_update(batch.view, service, has_run=has_run)) != service:
             batch.put_state(settled)
-    if operation.result is Result.SUBMITTED:
+    if operation.result is Result.SUBMITTED and operation.failure is None:
         # An update can fail before a client that does not wait has reported. The swarm then has the earlier spec again,
         # which must not be recorded as that of this commit.
         services = history.services_of(batch.view, operation.stack)
@@ -235,6 +237,8 @@ def _without_result(revision: StackRevision, operation: ops.FinishRevision, lock
 
 def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRevision:
     """Returns the kept revision with what a deployment that has changed nothing has learned about the file."""
+    if kept.failure is not None and repeated.result is Result.SUCCEEDED and not repeated.rollback_to:
+        kept = replace(kept, result=repeated.result, failure=None, addresses=repeated.addresses)  # it works now
     if repeated.http_ports:
         kept = replace(kept, http_ports=repeated.http_ports)
     if repeated.warnings is not None:

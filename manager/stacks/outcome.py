@@ -31,6 +31,7 @@ def limit_failure(failure: Failure) -> Failure:
     """The reason begins with what matters most, and a log ends with it."""
     return Failure(
         reason=[_truncate_to_bytes(line, LINE_BYTES_MAX) for line in failure.reason[:LINES_MAX]],
+        public_reason=[_truncate_to_bytes(line, LINE_BYTES_MAX) for line in failure.public_reason[:LINES_MAX]],
         log=[_truncate_to_bytes(line, LINE_BYTES_MAX) for line in failure.log[-LINES_MAX:]],
         not_deployed=[_truncate_to_bytes(name, NAME_BYTES_MAX) for name in failure.not_deployed[:NAMES_MAX]],
     )

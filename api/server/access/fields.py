@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from api.server.access.masks import (
+    failure_reason,
     hide_all,
     hide_entries,
     mask_action,
@@ -231,14 +232,14 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "waits.WaitCause": Fields("Code Awaited"),
     # Readers get the logs of all tasks. A reason may quote the output of a health check, which they do not get.
-    "stacks.Failure": Fields("NotDeployed", Reason=mask_error, Log=own_text),
+    "stacks.Failure": Fields("NotDeployed", Reason=OfObject(failure_reason), PublicReason=own_text, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.Origin": Fields(
         "CommittedFiles Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues CommitTime WritableCopies"
     ),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "
-        "CheckFailed "
+        "CheckFailed FailedCanaries "
         "JudgedByLeader AwaitsLeader Statuses HttpPorts TakenHosts",
         Addresses=mask_options,
         Worked=mask_options,

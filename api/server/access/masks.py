@@ -98,6 +98,12 @@ def mask_origin(value: str) -> str:
     return logins.origin_of(value)
 
 
+def failure_reason(failure: dict[str, Any]) -> list[Any]:
+    """Release 0.9.0 has recorded only the whole lines."""
+    public = failure.get("PublicReason")
+    return list(map(own_text, public) if public else map(mask_error, failure["Reason"]))
+
+
 def problem_reason(problem: dict[str, Any]) -> str:
     return descriptions.problem_reason(problem.get("Key", ""), problem["Why"])
 

@@ -22,9 +22,10 @@ from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks import usedports
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET
 from cli.swarm.deploy.deployment import Deployment
+from cli.swarm.deploy.flags import add_arguments, manager_info, read_options
 from cli.swarm.deploy.lock import history_of, hold_lock, stack_path
 from cli.swarm.deploy.model import service_name
-from cli.swarm.deploy.options import add_arguments, manager_info
+from cli.swarm.deploy.options import FileOptions
 from cli.swarm.deploy.phases import FilePhases
 from cli.swarm.deploy.plan.changes import ALLOW_UNKNOWN_LABELS
 from cli.swarm.deploy.plan.dataplan import parse
@@ -101,7 +102,7 @@ def main(words: Sequence[str]) -> str:
 
 
 def _deploy(client: Client, args: argparse.Namespace) -> str:
-    info = manager_info(client, args)
+    info, options = manager_info(client, args), read_options(args, FileOptions)
     project = Project(args.name, client.environment, files=args.file, env_files=args.env_file, profiles=args.profile)
     output.warn(git.describe_refusal(project.directory))
     name, config = _load_local(client, project, args)
@@ -114,14 +115,14 @@ def _deploy(client: Client, args: argparse.Namespace) -> str:
         history = call_with_retries(lambda: client.get(f"{stack_path(name)}/revisions", StackHistory))
         reader = None
         if history.has_values:
-            reader = Reader(name, client.environment, requests.read(client, name), history, args)
+            reader = Reader(name, client.environment, requests.read(client, name), history, options)
             project, config = reader.project, reader.config
         elif config is None:
             config = project.load_config(args.services)
         _mention_stacks_of_commit(client, project, name, history)
         project.show_warnings()
-        deployment = Deployment(client, name, lock, args)
-        phases = FilePhases(client, info, project, config, deployment.planner, args, reader)
+        deployment = Deployment(client, name, lock, options)
+        phases = FilePhases(client, info, project, config, deployment.planner, options, reader)
         stack = phases.read(name, history)
         deployment.variables = phases.check(stack, history)
         with phases.build(stack) as builds:

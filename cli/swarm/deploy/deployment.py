@@ -1,34 +1,40 @@
-"""The phases that deployments and rollbacks share: apply the plan, wait for the verdict, and record the result."""
+"""What deployments and rollbacks share: begin a revision, run the loop for the verdict, and record the result."""
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
 from api.client.client import Client, Unreachable
-from api.errors import Cancelled, InvalidArgument, ShoalError, Unavailable
-from api.rules import confirmedplan, pagestatus
+from api.errors import Cancelled, ShoalError, Unavailable
+from api.rules import confirmedplan
+from api.rules.rollout.reasons import Line
+from api.rules.rollout.state import Fail, LiveButBroken, Report, Verdict
 from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.takeover import VerdictOptions
 from cli import consent, output
 from cli.swarm.deploy import questions
-from cli.swarm.deploy.apply import addresses, leaderverdict, leftstate, verdict
-from cli.swarm.deploy.apply.crashes import CrashWatch
-from cli.swarm.deploy.apply.executor import Executor
-from cli.swarm.deploy.apply.failures import SiteBroken, TaskCrashed, VersionFailed
+from cli.swarm.deploy.apply import leaderverdict, leftstate, summary
+from cli.swarm.deploy.apply.driver import Driver
+from cli.swarm.deploy.apply.explain import explain
+from cli.swarm.deploy.apply.failure import Explained, list_lines, to_record
 from cli.swarm.deploy.apply.interruptions import find_unsettled, list_earlier_specs
-from cli.swarm.deploy.apply.livecheck import LiveCheck
+from cli.swarm.deploy.apply.prepare import wait_for_jobs
+from cli.swarm.deploy.apply.probes import Prober, list_http_ports
 from cli.swarm.deploy.apply.recovery import Recovery
-from cli.swarm.deploy.apply.rollout import CONTINUES
-from cli.swarm.deploy.apply.sitecheck import SiteCheck
+from cli.swarm.deploy.apply.rollout import Rollout
+from cli.swarm.deploy.apply.submit import Submitter
+from cli.swarm.deploy.apply.terms import Evidence, Scope
 from cli.swarm.deploy.lock import Lock, history_of
-from cli.swarm.deploy.plan.changes import Changes, remove_old_versions
+from cli.swarm.deploy.options import Options
+from cli.swarm.deploy.plan.changes import remove_old_versions
+from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.planner import Planner
+from cli.swarm.deploy.plan.revert import is_migration
 from cli.swarm.deploy.swarm import list_versions
 from cli.swarm.deploy.values.restore import restore_interrupted
 
@@ -36,206 +42,207 @@ from cli.swarm.deploy.values.restore import restore_interrupted
 class Deployment:
     """A deployment or rollback of one stack, while its lock is held."""
 
-    def __init__(self, client: Client, name: str, lock: Lock, args: argparse.Namespace) -> None:
+    def __init__(self, client: Client, name: str, lock: Lock, options: Options) -> None:
         self._client = client
         self._name = name
         self._lock = lock
-        self._args = args
-        self.planner = Planner(client, name, args)
-        self._executor = Executor(client, name, lock, self.planner, args)
-        self._recovery = Recovery(client, name, lock, self.planner, self._executor)
+        self._options = options
+        self.planner = Planner(client, name, options)
         self.variables: list[SetVariable] | None = None
         """The variables to store with this deployment. None: no file is deployed."""
         self.store_values: Callable[[], None] = lambda: None
         """Called before the first change, so that no service gets a value that a killed client would take with it."""
-        self.restore_values: Callable[[Changes], list[str]] = lambda changes: []
+        self.restore_values: Callable[[Mapping[str, ServiceSpec]], list[Line]] = lambda submitted: []
         """Called after a failure, once the services are restored. Returns a report."""
 
-    def carry_out(self, changes: Changes, revision: RevisionBody, *, atomic: bool = False) -> str:
+    def carry_out(self, plan: Plan, revision: RevisionBody, *, atomic: bool = False) -> str:
         """Returns the last line for the user. Raises ShoalError if the deployment fails."""
-        confirmed = os.environ.get(confirmedplan.VARIABLE)
+        options, confirmed = self._options, os.environ.get(confirmedplan.VARIABLE)
         # With the specs before and after, because the lines hide values, and have no settings of a new service.
-        replaced = [changes.current[name].spec for name in sorted(changes.changed & changes.current.keys())]
-        plan = (self.planner.rollback_to, changes.lines, replaced, changes.changed_specs())
-        if self._args.dry_run:
-            last_line = "dry run: nothing was deployed" if changes.lines else "nothing would change"
-            return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest_plan(plan)}"
+        replaced = [plan.current[name].spec for name in sorted(plan.changed & plan.current.keys())]
+        content = (self.planner.rollback_to, plan.lines, replaced, plan.changed_specs())
+        if options.dry_run:
+            last_line = "dry run: nothing was deployed" if plan.lines else "nothing would change"
+            return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest_plan(content)}"
         if confirmed is not None:
-            confirmedplan.require(confirmed, plan, self._name)
-        self._executor.wait_for_jobs(changes)
+            confirmedplan.require(confirmed, content, self._name)
+        wait_for_jobs(self._client, plan, options.timeout)
         before = history_of(self._client, self._name)
-        unsettled = [] if self.planner.rollback_to else find_unsettled(before, changes.changed_specs())
-        earlier = list_earlier_specs(before, unsettled)
-        site = SiteCheck(self._client, changes, unsettled, earlier)
-        has_verdict = site.has_verdict and not self._args.detach and not self._args.allow_broken_addresses
-        is_confirmed = self._args.yes or confirmed is not None  # the web UI's user has confirmed this plan
-        revision.http_ports = verdict.list_http_ports(before, changes.stack)
-        if has_verdict or (not is_confirmed and questions.list_doubtful_addresses(self.planner, changes, before)):
-            site.try_before(revision.http_ports)
-        if not is_confirmed and (
-            losses := [*questions.list_losses(self.planner, changes, before, site.working.values())]
-        ):
-            consent.require(self._args, " ".join(losses), outcome="nothing was deployed")
-        if has_verdict:
-            revision.worked = {name: address.service for name, address in site.working.items()}
-            revision.statuses = site.statuses
-        revision.services, revision.removed = changes.changed_specs(), changes.removed_names
+        unsettled = [] if self.planner.rollback_to else find_unsettled(before, plan.changed_specs())
+        scope = Scope(plan, list_earlier_specs(before, unsettled), unsettled)
+        revision.http_ports = list_http_ports(before, plan.stack)
+        prober = Prober(self._client, self._name, None if plan.stack.is_rollback else revision.http_ports)
+        # The web UI's user has confirmed this plan.
+        evidence = self._try_and_confirm(plan, scope, before, prober, is_confirmed=options.yes or confirmed is not None)
+        if evidence is not None:
+            revision.worked, revision.statuses = evidence.worked, evidence.statuses
+        self._begin_revision(plan, revision, atomic=atomic)
+        rollout = Rollout(self._client, Submitter(self._client, plan, self._lock.confirm, options))
+        driver = Driver(self._client, rollout, scope.list_terms(options.timeout, evidence, is_atomic=atomic), prober)
+        try:
+            last_line = self._roll_out(driver, before)
+        except KeyboardInterrupt:
+            message = leftstate.describe_interruption(self._client, rollout, has_takeover=self._lock.has_takeover)
+            raise Cancelled(message) from None
+        if self.planner.lost_safeguards:
+            last_line += f", without {', '.join(self.planner.lost_safeguards)} (deploy again to restore that)"
+        return last_line
+
+    def _try_and_confirm(
+        self, plan: Plan, scope: Scope, before: StackHistory, prober: Prober, *, is_confirmed: bool
+    ) -> Evidence | None:
+        """Returns None if no address counts. Raises ShoalError unless the user confirms what the plan takes away."""
+        has_verdict = not self._options.detach and not self._options.allow_broken_addresses
+        compares = has_verdict and scope.compares_addresses
+        is_doubtful = not is_confirmed and questions.list_doubtful_addresses(self.planner, plan, before)
+        tried = list(prober.try_before(plan.current).values()) if compares or is_doubtful else []
+        working = [address for address in tried if address.works]
+        if not is_confirmed and (losses := [*questions.list_losses(self.planner, plan, before, working)]):
+            consent.require(self._options, " ".join(losses), outcome="nothing was deployed")
+        if not compares:
+            return Evidence() if has_verdict else None
+        evidence = Evidence(
+            worked={address.name: address.service for address in working},
+            broken={address.name for address in tried if not address.works and not address.is_off_on_purpose},
+        )
+        if not plan.stack.is_rollback:  # an older version may lack a page
+            evidence.statuses = {address.name: address.good_status for address in tried if address.good_status}
+        scope.complete(evidence)
+        return evidence
+
+    def _begin_revision(self, plan: Plan, revision: RevisionBody, *, atomic: bool) -> None:
+        revision.services, revision.removed = plan.changed_specs(), plan.removed_names
         revision.rollback_to, revision.data = self.planner.rollback_to, self.planner.data_request
-        revision.allow_closed_ports = self._args.allow_broken_addresses
-        revision.ignore_majority = self._args.ignore_majority
-        if not self._args.detach:
-            revision.verdict = VerdictOptions(atomic=atomic, timeout_s=self._args.timeout)
+        revision.allow_closed_ports = self._options.allow_broken_addresses
+        revision.ignore_majority = self._options.ignore_majority
+        if not self._options.detach:
+            revision.verdict = VerdictOptions(atomic=atomic, timeout_s=self._options.timeout)
         self._lock.begin_revision(revision)
         if marker := os.environ.get(confirmedplan.BEGUN_VARIABLE):
             Path(marker).touch()
         try:
             self.store_values()
         except ShoalError as error:
-            self._lock.finish(ResultBody(result=Result.REVERTED, failure=leftstate.to_failure(error.message, changes)))
+            failure = to_record(list_lines(error), sorted(plan.changed))
+            self._lock.finish(ResultBody(result=Result.REVERTED, failure=failure))
             raise
-        try:
-            last_line = self._roll_out_and_verify(
-                changes, site if has_verdict else None, before, earlier, atomic=atomic
-            )
-        except KeyboardInterrupt:
-            message = leftstate.describe_interruption(self._client, changes, has_takeover=self._lock.has_takeover)
-            raise Cancelled(message) from None
-        if self.planner.lost_safeguards:
-            last_line += f", without {', '.join(self.planner.lost_safeguards)} (deploy again to restore that)"
-        return last_line
 
-    def _roll_out_and_verify(
-        self,
-        changes: Changes,
-        site: SiteCheck | None,
-        before: StackHistory,
-        earlier: list[ServiceSpec],
-        *,
-        atomic: bool,
-    ) -> str:
-        """Rolls out, waits for the verdict, and records it. Returns the last line."""
-        live = LiveCheck(changes, CrashWatch(self._client, changes, earlier), site, self._args.timeout)
+    def _roll_out(self, driver: Driver, before: StackHistory) -> str:
+        """Returns the last line."""
         try:
-            self._executor.roll_out(changes, atomic=atomic, live=live)
-            rows = self._await_verdict(changes, live)
-        except Cancelled:
-            raise
-        except ShoalError as error:
-            # Without its manager, this client knows nothing against the new version, and could restore nothing.
-            if self._lock.has_takeover and isinstance(error.__cause__ or error, Unreachable):
-                raise Unavailable(f"{error.message}\n{leftstate.describe_takeover(self._name)}") from None
-            failure = live.complete_verdict(error, atomic=atomic)
-            if (last_line := self._read_leaders_verdict()) is not None:
+            verdict = driver.start(detaches=self._options.detach)
+        except Unreachable as error:
+            lines = [error.message, "Updates that have started continue. Run the command again through another manager"]
+            if unsent := driver.rollout.list_unsent():
+                lines.append(f"not deployed: {', '.join(unsent)}")
+            if self._lock.has_takeover:
+                lines.append(leftstate.describe_takeover(self._name))
+            raise Unavailable("\n".join(lines)) from None
+        if self._lock.has_takeover and self._lock.is_lost():
+            last_line = leaderverdict.read_verdict(self._client, self._name, self._lock.revision, self._options.timeout)
+            if last_line is not None:
                 return last_line
-            raise self.restore_after_failure(failure, changes, before, site, atomic=atomic) from None
-        return self._read_leaders_verdict() or self._record_success(changes, rows)
+        if isinstance(verdict, Fail):
+            raise self.restore(driver, verdict, self.explain_failure(driver, verdict), before)
+        return self.record_live(driver, verdict)
 
-    def _read_leaders_verdict(self) -> str | None:
-        """Returns None unless the leader has taken over. Raises as `leaderverdict.read_verdict`."""
-        if not self._lock.has_takeover or not self._lock.is_lost():
-            return None
-        return leaderverdict.read_verdict(self._client, self._name, self._lock.revision, self._args.timeout)
-
-    def _await_verdict(self, changes: Changes, live: LiveCheck) -> list[tuple[str, str]]:
-        """Raises as `LiveCheck`."""
-        if self._args.detach:
-            return []
-        live.await_addresses()
-        allows_refusals = self._args.allow_broken_addresses
-        rows, errors = addresses.report(self._client, changes.stack, changes.changed, allows_refusals=allows_refusals)
-        addresses.warn_of_errors(self._client, errors, changes.changed - changes.current.keys())
-        return rows
-
-    def _record_success(self, changes: Changes, rows: list[tuple[str, str]]) -> str:
-        """Records a success, and prints the last lines but one. Returns that one."""
-        rows = [
-            *rows,
-            *((withdrawal.subject, f"is no longer {withdrawal.what}") for withdrawal in self.planner.withdrawals),
-        ]
-        states = addresses.by_subject(rows)
-        result = Result.SUBMITTED if self._args.detach else Result.SUCCEEDED
-        self._lock.finish(
-            ResultBody(result=result, warnings=self.planner.warnings, variables=self.variables, addresses=states)
+    def record_live(self, driver: Driver, verdict: Verdict) -> str:
+        """For a version that stays. Prints the summary, and returns the last line, or raises it for a broken one."""
+        plan, rows = driver.rollout.plan, []
+        output.warn(*driver.rollout.list_warnings())
+        if not self._options.detach:
+            rows = summary.report(self._client, plan.stack, plan.changed, waits=not driver.state.terms.checked)
+        rows += [(withdrawal.subject, f"is no longer {withdrawal.what}") for withdrawal in self.planner.withdrawals]
+        result = ResultBody(
+            result=Result.SUBMITTED if self._options.detach else Result.SUCCEEDED,
+            warnings=self.planner.warnings,
+            variables=self.variables,
+            addresses=summary.by_subject(rows),
         )
+        lines = []
+        if isinstance(verdict, LiveButBroken):
+            advice = "Nothing was rolled back. Deploy a fix, or deploy again to repeat the check"
+            lines = [
+                Line(f"{self._name} is live but broken"),
+                *explain(self._client, driver, verdict.reasons),
+                Line(advice),
+            ]
+            result.result, result.failure = Result.SUBMITTED, to_record(lines, [])
+            result.addresses = {address.name: address.state for address in verdict.addresses}
+        self._lock.finish(result)
         self._clean_up()
-        for line in addresses.format_report(rows):
+        for line in summary.format_report(rows):
             output.print_line(output.with_target(line))
         if self.planner.removed_safeguards and not self.planner.rollback_to:
             # A commit or --yes may have confirmed it, and the end of a job's log is what people read.
             output.warn(f"this deployment has removed {', '.join(self.planner.removed_safeguards)}")
-        if self._args.detach:
+        if lines:
+            raise Explained(lines)
+        if self._options.detach:
             return f"{self._name} is submitted; shoal status {self._name} shows its rollout"
         if self.planner.rollback_to:
-            return f"{self._name} is {'back' if changes.lines else 'already'} at revision {self.planner.rollback_to}"
+            return f"{self._name} is {'back' if plan.lines else 'already'} at revision {self.planner.rollback_to}"
         return f"{self._name} is deployed"
 
-    def restore_after_failure(
-        self, error: ShoalError, failed: Changes, before: StackHistory, site: SiteCheck | None, *, atomic: bool
-    ) -> ShoalError:
-        """Restores what has to return, and records the result. Returns the error for the user."""
-        broken = error.addresses if isinstance(error, SiteBroken) else {}
-        if self._lock.has_takeover:  # a half restored stack may work, and would pass for an interrupted healthy one
-            failure, restoration = leftstate.to_failure(error.message, failed), leftstate.to_restoration(error, failed)
-            self._lock.finish(
-                ResultBody(result=Result.RUNNING, addresses=broken, failure=failure, restoration=restoration)
-            )
-        result = Result.FAILED
-        cause = shown = error.message.replace(CONTINUES, "") if atomic else error.message
-        returning = error.returning if isinstance(error, VersionFailed) else set()
-        if atomic or returning:  # the restoration may take minutes
-            for line in cause.splitlines():
-                output.note(line)
-            shown = cause.partition("\n")[0]
-        if atomic:
-            result, lines = self._recovery.restore_all(failed, before)
-        elif isinstance(error, SiteBroken):
-            lines = self._recovery.restore_some(failed, before, returning)
-        else:
-            lines = self._recovery.settle_removals(failed, before)
-            lines += self._recovery.restore_some(failed, before, returning)
-            if isinstance(error, TaskCrashed):
-                lines += [f"{name}: was not restored, because {reason}" for name, reason in error.staying.items()]
-            # This deployment has taken the verdict on an interrupted one from the leader, and still owes it.
-            if site is not None and (inherited := site.find_inherited_failure()) is not None:
-                broken = inherited.addresses
-                lines += [output.make_printable(f"{name} is broken: {state}") for name, state in broken.items()]
-                lines += self._recovery.restore_some(failed, before, inherited.returning)
-        kept = leftstate.find_kept(self._client, failed)
-        if not atomic:
-            lines += leftstate.describe_kept(failed.stack, kept)
-        lines += self.restore_values(failed)
-        lines += restore_interrupted(self._client, self._lock, self._name, before)
-        if site is not None and site.has_verdict and (site.working or site.broken_before):
-            lines += self._describe_site(site, error, failed, kept)
-        failure = leftstate.to_failure("\n".join([cause, *lines]), failed)
-        self._lock.finish(ResultBody(result=result, addresses=broken, failure=failure))
-        self._clean_up()
-        return InvalidArgument("\n".join([shown, *lines]))
+    def explain_failure(self, driver: Driver, failure: Fail) -> list[Line]:
+        what = "failed"
+        if failure.is_late:
+            continues = not driver.state.terms.is_atomic and not failure.restoration.returning
+            what = f"is not ready after {driver.state.terms.timeout_s:g} s"
+            what += ", and continues in the background" if continues else ""
+        return [Line(f"the deployment of {self._name} {what}"), *explain(self._client, driver, failure.reasons)]
 
-    def _describe_site(self, site: SiteCheck, error: ShoalError, failed: Changes, kept: list[str]) -> list[str]:
-        """Returns the last lines of a failure. `kept`: as `leftstate.find_kept`."""
-        # An earlier version without a health check may still be starting.
-        has_returned = bool(self._recovery.restored or (failed.submitted.keys() & failed.current.keys()) - {*kept})
-        try:
-            broken = site.find_broken(pagestatus.ERROR_S if has_returned else 0)
-            if not broken and (unrepaired := site.find_unrepaired()):
-                return [leftstate.describe_unrepaired(failed.stack, unrepaired, has_others=bool(site.working))]
-        except ShoalError as again:
-            return [f"cannot check the addresses of {self._name}: {again.message}"]
-        reasons = {}
-        for spec in site.changed:
-            is_inherited = spec.name not in failed.changed and spec.name not in self._recovery.restored
-            if spec.name in failed.left_starting:
-                reasons[spec.name] = "it may be changing its data"
-            elif spec.name in self._recovery.reasons:
-                reasons[spec.name] = self._recovery.reasons[spec.name]
-            elif spec.name in kept and spec.name in failed.ready and not isinstance(error, SiteBroken):
-                reasons[spec.name] = "none of its tasks has failed"
-            elif (spec.name in kept or is_inherited) and (reason := site.why_staying(spec)):
-                reasons[spec.name] = reason
-            elif spec.name in kept:
-                reasons[spec.name] = "its update has not ended"
-        return leftstate.describe_site(failed.stack, broken, reasons)
+    def restore(self, driver: Driver, failure: Fail, cause: Sequence[Line], before: StackHistory) -> ShoalError:
+        """Restores services until `decide` names no more, and records the result. Returns the error for the user."""
+        rollout, terms = driver.rollout, driver.state.terms
+        recovery = Recovery(self._client, self._lock, self.planner, self._options, rollout, before)
+        recorded, shown, broken = list(cause), list(cause), dict(failure.addresses)
+        verdict: Verdict = failure
+        is_atomic, result, has_addresses = terms.is_atomic, Result.FAILED, bool(terms.worked or terms.broken_before)
+        while isinstance(verdict, Fail):
+            if self._lock.has_takeover:  # a half restored stack may work, and would pass for an interrupted healthy one
+                record = to_record(recorded, rollout.list_unsent())
+                self._lock.finish(
+                    ResultBody(result=Result.RUNNING, addresses=broken, failure=record, restoration=verdict.restoration)
+                )
+            if is_atomic or verdict.restoration.returning:  # the restoration may take minutes
+                for line in shown[0 if verdict is failure else 1 :]:
+                    output.note(line.text)
+                del shown[1:]
+            if is_atomic:
+                (result, lines), is_atomic = recovery.restore_all(verdict), False
+            else:
+                lines = recovery.restore_some(verdict, settles_removals=verdict is failure)
+            try:
+                verdict = driver.run(recovery.observe(driver.state.restorable))
+            except ShoalError as error:
+                verdict, has_addresses = Report(), False
+                lines.append(Line(f"cannot check the addresses of {self._name}: ", error.message))
+            if isinstance(verdict, Fail):
+                lines += explain(self._client, driver, verdict.reasons)
+                broken |= verdict.addresses
+            recorded += lines
+            shown += lines
+        assert isinstance(verdict, Report)
+        lines = recovery.describe_kept() if not terms.is_atomic else []
+        lines += self.restore_values(rollout.submitted)
+        lines += restore_interrupted(self._client, self._lock, self._name, before)
+        if verdict.broken:
+            jobs = sorted(name for name, spec in rollout.submitted.items() if is_migration(spec))
+            lines += map(
+                Line, leftstate.describe_site(rollout.plan.stack, verdict, {**verdict.staying, **recovery.left}, jobs)
+            )
+        elif verdict.still_broken:
+            lines.append(
+                Line(leftstate.describe_unrepaired(rollout.plan.stack, verdict, has_others=bool(terms.worked)))
+            )
+        elif has_addresses:
+            lines.append(Line(f"the addresses of {self._name} work"))
+        broken |= {address.name: address.state for address in verdict.broken}
+        record = to_record([*recorded, *lines], rollout.list_unsent())
+        self._lock.finish(ResultBody(result=result, addresses=broken, failure=record))
+        self._clean_up()
+        return Explained([*shown, *lines])
 
     def _clean_up(self) -> None:
         """Only with the lock: another deployment creates its secrets before its services. The next one tries again."""

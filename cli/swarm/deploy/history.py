@@ -18,7 +18,7 @@ from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
 from cli.swarm.deploy import origin
-from cli.swarm.deploy.apply.addresses import format_report
+from cli.swarm.deploy.apply.summary import format_report
 from cli.swarm.deploy.lock import history_of, stack_path
 from cli.swarm.deploy.plan.changes import remove_old_versions
 from cli.swarm.deploy.plan.revert import target_of
@@ -122,7 +122,11 @@ def _format_table(stack: str, history: StackHistory) -> str:
 
 
 def _format_row(stack: str, revision: RevisionView) -> tuple[str, ...]:
-    result = revision.result + (f" (rollback to {revision.rollback_to})" if revision.rollback_to else "")
+    result = "live but broken" if revision.is_live_but_broken else str(revision.result)
+    if revision.rollback_to:
+        result += f" (rollback to {revision.rollback_to})"
+    if revision.failed_canaries:
+        result += f" (the canary of {', '.join(revision.failed_canaries)} has failed since)"
     if revision.check_failed:
         result += " (the leader could not check it)"
     elif revision.awaits_leader:

@@ -1,58 +1,48 @@
-"""The options that `shoal deploy` and `shoal rollback` share."""
+"""The options of a deployment, as the code below its command gets them. Pure."""
 
 from __future__ import annotations
 
-import argparse
-from functools import partial
+import msgspec
 
-from api.client.client import Client
-from api.errors import InvalidArgument, NotInSwarm
 from api.types.stacks import TIMEOUT_S
-from api.types.system import SystemInfo
-from cli.parser import Parser
-from cli.swarm.common.retry import call_first
-from cli.swarm.deploy.apply.verdict import ALLOW_BROKEN
-from cli.swarm.deploy.plan import dataplan
 
 
-def add_arguments(parser: Parser, *, can_detach: bool = True, is_nested: bool = False) -> None:
-    """`is_nested`: as for `Parser.add_target`."""
-    add, override = parser.add_argument, parser.add_override
-    add("--dry-run", action="store_true", help="show the plan, but leave the stack unchanged")
-    add("--show-values", action="store_true", help="also print the values of variables and arguments in the plan")
-    add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
-    add(
-        "-y",
-        "--yes",
-        action="store_true",
-        help="confirm the removal of an address, access rule, backup, file or commit",
-    )
-    if can_detach:
-        add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
-    else:
-        parser.set_defaults(detach=False)
-    add(
-        "--timeout",
-        type=int,
-        default=TIMEOUT_S,
-        metavar="SECONDS",
-        help=f"time limit for the rollout, and for each wait before it (default {TIMEOUT_S})",
-    )
-    parser.add_target(nested=is_nested)
-    dataplan.add_arguments(parser)
-    override(
-        ALLOW_BROKEN, action="store_true", help="do not fail if a URL or port that worked gives an error or is closed"
-    )
-    override("--ignore-majority", action="store_true", help="update members of a replicated service, however few serve")
+class Options(msgspec.Struct, frozen=True, kw_only=True):
+    """Each field has the name of its flag."""
+
+    dry_run: bool = False
+    show_values: bool = False
+    with_registry_auth: bool = False
+    yes: bool = False
+    detach: bool = False
+    timeout: int = TIMEOUT_S
+    allow_empty_volumes: bool = False
+    empty_volumes: list[str] = []
+    """The values of `--allow-empty-volumes=NAME`."""
+    return_to_data: list[str] = []
+    allow_broken_addresses: bool = False
+    ignore_majority: bool = False
 
 
-def manager_info(client: Client, args: argparse.Namespace) -> SystemInfo:
-    """Also checks the arguments."""
-    if args.timeout <= 0:
-        raise InvalidArgument(f"invalid --timeout {args.timeout}: it must be at least 1 second")
-    info = call_first(partial(client.get, "/info", SystemInfo))
-    if not info.swarm.control_available or info.swarm.cluster is None:
-        raise NotInSwarm(
-            f"cannot deploy: {client.target.name} is not a swarm manager. Run docker swarm init, or use a manager"
-        )
-    return info
+class FileOptions(Options, frozen=True, kw_only=True):
+    """Those of `shoal deploy`."""
+
+    name: str | None = None
+    services: list[str] = []
+    file: list[str] = []
+    env_file: list[str] = []
+    profile: list[str] = []
+    no_deps: bool = False
+    prune: bool = False
+    force_recreate: bool = False
+    pull: bool = False
+    no_cache: bool = False
+    build_arg: list[str] = []
+    no_build: bool = False
+    images_from: str | None = None
+    allow_unset: list[str] = []
+    ignore_unsupported: bool = False
+    allow_unknown_labels: bool = False
+    allow_used_ports: bool = False
+    no_project_mounts: bool = False
+    copy_project_mounts: bool = False

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import socket
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext
@@ -36,8 +35,9 @@ from cli.swarm.deploy.model import (
     with_default_tag,
 )
 from cli.swarm.deploy.notes import digest_note
+from cli.swarm.deploy.options import FileOptions
 from cli.swarm.deploy.plan import counts, pruning
-from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.planner import Planner
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
@@ -68,7 +68,7 @@ class FilePhases:
         project: Project,
         config: Json,
         planner: Planner,
-        args: argparse.Namespace,
+        args: FileOptions,
         reader: Reader | None = None,
     ) -> None:
         """`reader`: has read the project, if the swarm stores the stack's values."""
@@ -135,7 +135,7 @@ class FilePhases:
             dry_run=self._args.dry_run,
         )
 
-    def plan(self, stack: Stack, history: StackHistory, builds: Mapping[str, str]) -> Changes:
+    def plan(self, stack: Stack, history: StackHistory, builds: Mapping[str, str]) -> Plan:
         """Compares the specs with the swarm, and prints the plan."""
         current = services_of(self._client, stack.name)  # again, because a build may take minutes
         self._complete_specs(stack, current, builds)
@@ -377,7 +377,7 @@ def describe_workstation(
     stack: str,
     current: Mapping[str, Deployed],
     history: StackHistory,
-    args: argparse.Namespace,
+    args: FileOptions,
 ) -> Workstation:
     is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
     is_manager = is_here and not args.no_project_mounts
@@ -407,7 +407,7 @@ def _copy_from_project(project: Project, path: str) -> Copy | None:
 
 
 def _translate_selected(
-    name: str, config: Json, workstation: Workstation, notes: list[str], args: argparse.Namespace
+    name: str, config: Json, workstation: Workstation, notes: list[str], args: FileOptions
 ) -> Stack:
     """The selected services. Adds to `notes`."""
     stack, findings = translate(name, config, workstation)

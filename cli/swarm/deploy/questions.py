@@ -8,19 +8,19 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from api.rules import publishing
+from api.rules.rollout.addresses import Address, name_port
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
-from cli.swarm.deploy.apply.verdict import Address, name_port
 from cli.swarm.deploy.checks.differences import uses_host_network
 from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.plan import safeguards, withdrawals
-from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.planner import Planner
 from cli.swarm.deploy.plan.withdrawals import BACKED_UP, Withdrawal
 from cli.swarm.deploy.values.copies import format_names
 
 
-def list_doubtful_addresses(planner: Planner, changes: Changes, history: StackHistory) -> list[Withdrawal]:
+def list_doubtful_addresses(planner: Planner, changes: Plan, history: StackHistory) -> list[Withdrawal]:
     """Those whose removal needs confirmation if they work. `--prune` has confirmed the services that it removes."""
     if planner.rollback_to or _are_removals_committed(planner, history):
         return []
@@ -28,9 +28,7 @@ def list_doubtful_addresses(planner: Planner, changes: Changes, history: StackHi
     return [gone for gone in kept_services if gone.what != BACKED_UP]
 
 
-def list_losses(
-    planner: Planner, changes: Changes, history: StackHistory, working: Collection[Address]
-) -> Iterator[str]:
+def list_losses(planner: Planner, changes: Plan, history: StackHistory, working: Collection[Address]) -> Iterator[str]:
     """Yields a sentence for each. `working`: the stack's addresses that work now."""
     stack = changes.stack.name
     present = {name: service.spec for name, service in changes.current.items()}

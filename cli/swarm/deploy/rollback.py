@@ -20,9 +20,10 @@ from cli.swarm.common import project
 from cli.swarm.common.connection import connect
 from cli.swarm.deploy import origin
 from cli.swarm.deploy.deployment import Deployment
+from cli.swarm.deploy.flags import add_arguments, manager_info, read_options
 from cli.swarm.deploy.lock import history_of, hold_lock
 from cli.swarm.deploy.model import File
-from cli.swarm.deploy.options import add_arguments, manager_info
+from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.plan import passwords, safeguards
 from cli.swarm.deploy.plan.dataplan import parse
 from cli.swarm.deploy.plan.revert import scaled_since, stopped_by_hand, target_of, updated_by_hand, without_canaries
@@ -63,7 +64,7 @@ def main(words: Sequence[str]) -> str:
             # It is no `shoal env set`, also if its target was one.
             source = replace(target.origin, has_stored_values=history.has_values, changed_values=[])
             origin.print_heading(client.target.name, args.name, origin.describe(source, target.commit))
-            deployment = Deployment(client, args.name, lock, args)
+            deployment = Deployment(client, args.name, lock, read_options(args, Options))
             planner = deployment.planner
             planner.rollback_to = target.number
             recorded = [spec for revision in reversed(history.revisions) for spec in revision.services]

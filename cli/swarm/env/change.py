@@ -22,8 +22,9 @@ from cli import output
 from cli.swarm.deploy import origin
 from cli.swarm.deploy.apply.interruptions import find_interrupted
 from cli.swarm.deploy.deployment import Deployment
+from cli.swarm.deploy.flags import manager_info, read_options
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock
-from cli.swarm.deploy.options import manager_info
+from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.plan.revert import has_same_tasks
 from cli.swarm.deploy.plan.specstack import build_stack
 from cli.swarm.deploy.selection import select_services
@@ -187,13 +188,13 @@ class _Change:
             if not self._args.dry_run:
                 self._write(self._values)
             return f"the services of {self._stack} already have these values"
-        deployment = Deployment(self._client, self._stack, self._lock, self._args)
+        deployment = Deployment(self._client, self._stack, self._lock, read_options(self._args, Options))
         deployment.planner.declared_in = history.revisions[-1].number if history.revisions else 1
         deployment.store_values = partial(self._write, self._values)
         earlier = [self._before.latest.get(key, Value(file=key[0], name=key[1])) for key in self._keys]
         passwords = find_passwords(history.present, self._before, earlier)
         earlier = [old for old, new in zip(earlier, self._values, strict=True) if old.data != new.data]
-        deployment.restore_values = partial(restore_values, self._client, self._lock, earlier, passwords)
+        deployment.restore_values = partial(restore_values, self._client, self._lock, self._stack, earlier, passwords)
         return deployment.carry_out(deployment.planner.plan(stack, current, []), revision, atomic=True)
 
 

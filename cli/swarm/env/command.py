@@ -12,7 +12,7 @@ from api.errors import Cancelled, InvalidArgument
 from api.types.stacks import TIMEOUT_S
 from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
-from cli.swarm.deploy.options import add_arguments
+from cli.swarm.deploy.flags import add_arguments
 from cli.swarm.deploy.plan import dataplan
 from cli.swarm.env import change, importing, moving, reading
 

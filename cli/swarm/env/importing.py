@@ -20,9 +20,10 @@ from api.types.values import UNKNOWN_USES, Field, Layout, ServiceUses, Value, Va
 from cli import consent, output
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project
+from cli.swarm.deploy.flags import manager_info
 from cli.swarm.deploy.lock import history_of, hold_lock
 from cli.swarm.deploy.model import Stack, Workstation, service_name
-from cli.swarm.deploy.options import manager_info
+from cli.swarm.deploy.options import FileOptions
 from cli.swarm.deploy.phases import describe_workstation
 from cli.swarm.deploy.swarm import services_of
 from cli.swarm.deploy.translate.stack import translate
@@ -40,7 +41,6 @@ _RECORDED_SETTINGS: Final = {"COMPOSE_FILE", "COMPOSE_PATH_SEPARATOR", "COMPOSE_
 
 def import_values(client: Client, args: argparse.Namespace) -> str:
     info = manager_info(client, args)
-    args.no_project_mounts = args.copy_project_mounts = args.ignore_unsupported = False
     local = Project(args.stack, client.environment, files=args.file, env_files=args.env_file, profiles=args.profile)
     stack = args.stack or local.declared_name() or local.name()
     with hold_lock(client, stack, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
@@ -62,11 +62,12 @@ class _Import:
         self._info = info
         self._stack = stack
         self._args = args
+        self._options = FileOptions(file=args.file, env_file=args.env_file, profile=args.profile)
         self._history: StackHistory = history_of(client, stack)
         if self._history.has_values:
             stored = requests.read(client, stack)
             view = stored.view
-            require_confirmed_layout(stack, client.environment, stored, self._history, args)
+            require_confirmed_layout(stack, client.environment, stored, self._history, self._options)
             self._choice = layouts.choose_again(stack, stored, args)
         else:
             view = ValuesView()
@@ -85,7 +86,9 @@ class _Import:
 
     def _workstation(self, project: Project) -> Workstation:
         current = services_of(self._client, self._stack)
-        return describe_workstation(self._client, project, self._info, self._stack, current, self._history, self._args)
+        return describe_workstation(
+            self._client, project, self._info, self._stack, current, self._history, self._options
+        )
 
     def _translate_local(self, files: Sequence[str]) -> list[ServiceSpec]:
         project = self._open_local(files, self._args.profile, self._args.env_file)

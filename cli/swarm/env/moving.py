@@ -8,8 +8,8 @@ import posixpath
 from api.client.client import Client
 from api.rules.values import check_move
 from api.types.values import Move, ValuesBody
+from cli.swarm.deploy.flags import manager_info
 from cli.swarm.deploy.lock import hold_lock
-from cli.swarm.deploy.options import manager_info
 from cli.swarm.deploy.values import requests
 from cli.swarm.env.reading import stack_of
 

@@ -25,8 +25,8 @@ from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.logins import auth_header
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.apply.progress import describe_task_reason
 from cli.swarm.deploy.model import IMAGE_ID, STACK
+from cli.swarm.deploy.progress import describe_task_reason
 from cli.swarm.deploy.swarm import Deployed, to_deployed
 from cli.swarm.deploy.translate.lookups import local_image
 from cli.swarm.oneoff import leftovers, livedata, unattended

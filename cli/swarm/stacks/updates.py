@@ -1,4 +1,4 @@
-"""`shoal scale` and `shoal restart`: one field of each service changes, and the command waits for the result."""
+"""`shoal scale`, `restart` and `promote`: one change of each service, and the command waits for the result."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, OutOfSequence
+from api.rules.rollout.decide import UNSCHEDULABLE_S
 from api.rules.rollout.templates import is_same_template
 from api.types.dataplan import DataRequest, RefusalCode
 from api.types.labels import CANARY, SCHEDULE, STACK_LABEL
@@ -32,10 +33,9 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import service_named, services_named, tasks_of
 from cli.swarm.deploy.apply.handover import nodes_that_report
-from cli.swarm.deploy.apply.progress import read_progress, read_state
-from cli.swarm.deploy.apply.rollout import UNSCHEDULABLE_S
 from cli.swarm.deploy.model import ONE_OFF
 from cli.swarm.deploy.plan import dataplan
+from cli.swarm.deploy.progress import read_progress, read_state
 
 TIMEOUT_S: Final = 600
 TRIES: Final = 10
@@ -136,6 +136,21 @@ def restart(words: Sequence[str]) -> str:
             sent[name] = _update_service(client, service.id, change, replaces_tasks=True)
             _promote_restart(client, service, sent[name])
         return _wait_for_updates(client, sent, args, "restarted")
+
+
+def promote(words: Sequence[str]) -> str:
+    parser = Parser(
+        "promote", "Update all tasks of a service to the spec of its canary, and wait for them.", ["shop_web"]
+    )
+    parser.add_argument("service", metavar=SERVICE, help="name or ID")
+    _add_arguments(parser)
+    args = parser.parse(words)
+    with connect(args, changes=True) as client:
+        service = service_named(client, project.full_name(client, args.service))
+        old_tasks = frozenset(task.id for task in tasks_of(client, service.id))
+        client.request("POST", f"{service_path(service.id)}/promote")
+        sent = _Sent(service.id, service.spec, old_tasks, replaces_tasks=True)
+        return _wait_for_updates(client, {service.spec["Name"]: sent}, args, "promoted")
 
 
 def _refuse_waiting_canary(client: Client, service: ServiceView) -> None:

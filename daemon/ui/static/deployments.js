@@ -8,7 +8,7 @@ import { servicesOf, shortName } from "./stackstate.js";
 import { timeOf, timeline } from "./timeline.js";
 import { volumeList } from "./volumes.js";
 
-const TONES = { succeeded: "good", failed: "bad", interrupted: "bad", reverted: "warn" };
+const TONES = { "live but broken": "bad", succeeded: "good", failed: "bad", interrupted: "bad", reverted: "warn" };
 const VERBS = { create: "Created", update: "Updated", remove: "Removed" };
 const NAMES_MAX = 6;
 
@@ -65,7 +65,8 @@ export function deployments(context, stack) {
     const key = `${revision.Number} ${revision.Time}`;
     if (!entries.has(key)) entries.set(key, entry(revision));
     const { head, summary, button, failure, element } = entries.get(key);
-    const { Result: result, Changed: changed } = revision;
+    const { Changed: changed } = revision;
+    const result = revision.Result === "submitted" && revision.Failure ? "live but broken" : revision.Result;
     fill(head, el("b", null, `Revision ${revision.Number}`), el(`span.badge.${TONES[result] ?? "busy"}`, null, result),
       revision.RollbackTo > 0 && el("span", null, `rollback to ${revision.RollbackTo}`), timeOf(revision.Time),
       el("span", null, result === "found" ? "changed by other commands" : revision.User), revision.Commit && el("code", null, revision.Commit),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import os
 
 import pytest
@@ -13,6 +12,7 @@ from api.errors import InvalidArgument
 from api.types.stacks import StackHistory
 from api.types.values import Field, Layout, Part, ServiceUses, Use, Value, ValuesView
 from cli.swarm.deploy.model import Versioning, Workstation
+from cli.swarm.deploy.options import FileOptions
 from cli.swarm.deploy.translate.stack import translate
 from cli.swarm.deploy.values.patch import Patch, Versions
 from cli.swarm.deploy.values.reader import Reader
@@ -41,7 +41,7 @@ def read(path, tmp_path, monkeypatch):
         values = [Value(file=".env", name="X", data=data, certificate=AUTHOR), *more]
         files = sorted({value.file for value in values if value.name})
         stored = Stored(ValuesView(layout=layout, env_files=files, values=values, certificate=client))
-        args = argparse.Namespace(file=[], env_file=[], profile=[], services=[])
+        args = FileOptions()
         reader = Reader("shop", {"PATH": path, "OWN_TOKEN": "mine"}, stored, StackHistory(), args)
         project = reader.project
         workstation = Workstation(

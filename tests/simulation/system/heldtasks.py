@@ -190,14 +190,13 @@ async def a_start_period_allows_errors_for_longer(user):
 
 
 @case
-async def a_503_gets_the_traffic_after_a_minute(user):
-    world = user.world
+async def a_503_a_hang_and_an_error_behind_a_redirect_reach_no_visitor(user):
     await start_with(user, WEB)
-    await deploy(user, replace(WEB, setting=2, fails=visitors.WITH_503), options=["--detach"])
-    await world.sleep(55)
-    assert request(world) == 200
-    await world.sleep(30)
-    assert (request(world), await update_state(world)) == (503, "completed")
+    for fails in (visitors.WITH_503, visitors.BY_HANGING, visitors.BEHIND_LOGIN):
+        output = await deploy_unnoticed(user, replace(WEB, setting=2, fails=fails), status=1)
+        assert "healthcheck.start_period" in output, output
+        assert "order: stop-first" in output, output
+    await deploy(user, replace(WEB, setting=2, fails=visitors.WITH_LOGIN))
     await deploy(user, WEB)
 
 
@@ -211,9 +210,9 @@ async def a_hot_fix_a_rollback_and_a_restart_are_not_held(user):
     assert (request(world), world.now_s - began_s < 20) == (404, True)
     await deploy(user, BROKEN, options=[ALLOW])
     assert (await world.shoal("restart", WEB.full_name)).status == 0
-    began_s = world.now_s
-    await deploy(user, replace(BROKEN, setting=3))  # the first attempt at a fix
-    assert (serving_settings(world, WEB), world.now_s - began_s < 20) == ({"3"}, True)
+    await deploy(user, replace(BROKEN, setting=3), options=["--detach"])  # the first attempt at a fix
+    await world.sleep(15)
+    assert serving_settings(world, WEB) == {"3"}
     await deploy(user, WEB)
 
 

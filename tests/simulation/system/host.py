@@ -214,7 +214,7 @@ class Host(Computer):
             *alerts.routes(lambda: cluster.manager().alerts),
             *overview.routes(cluster),
             *plan.routes(cluster, networks, images),
-            *visitors.routes(self._world, cluster, self._changing_tasks),
+            *visitors.routes(self._world, self, cluster, self._changing_tasks),
             *wireguard.routes(cluster),
             *httpproxy.routes(cluster, SimpleNamespace()),
             *node.routes(cluster),

@@ -111,6 +111,16 @@ class Networks:
         return ClosedPort(ports[0], own)
 
     async def request_status(self, address, request):
+        from base.http.heads import ResponseHead
+        from worker.engine.networks.httpproxy import pagerequest
+
+        async def fetch(url, cookies):
+            status = self._respond(address, request, url)
+            return ResponseHead(await visitors.delay(status), visitors.locate(status, url))
+
+        return await pagerequest.follow(request, fetch)
+
+    def _respond(self, address, request, url):
         names = {task.name for service in self.routed() for task in service.tasks if task.address == address}
         container = next((found for found in self._world.containers() if found.name in names), None)
         if container is None or not visitors.accepts_at(container, request.port):
@@ -120,7 +130,7 @@ class Networks:
         ):
             return 200
         is_reachable = container.host is self._host or self._host.network.passes(self._host, container.host)
-        return visitors.respond(self._world, container) if is_reachable else 502
+        return visitors.respond(self._world, container, url) if is_reachable else 502
 
     async def tcp_listeners(self, container_id):
         from api.types.readiness import Listener

@@ -75,6 +75,8 @@ class Service:
     """The name of the secret that its variable KEY has."""
     has_admin: bool = False
     """The program serves /admin, and the route asks for a password there."""
+    is_protected: bool = False
+    """Its main route asks for a password."""
     canary: bool = False
     hangs: bool = False
     overlap: str = ""
@@ -145,6 +147,8 @@ class Service:
             labels |= {"shoal.http.route.debug.path": "/debug", "shoal.http.route.debug.port": str(DEBUG_PORT)}
         if self.in_maintenance:
             labels["shoal.http.maintenance"] = "true"
+        if self.is_protected:
+            labels["shoal.http.basic-auth"] = f"secret:{STACK}_admins"
         if self.has_admin:
             labels["shoal.http.route.admin.path"] = "/admin"
             labels["shoal.http.route.admin.basic-auth"] = f"secret:{STACK}_admins"
@@ -225,7 +229,9 @@ class Service:
             entry.setdefault("volumes", []).append(_bind_entry(self.uploads, "/uploads"))
         if self.has_time_zone:
             entry.setdefault("volumes", []).append(_bind_entry("/etc/localtime", "/etc/localtime"))
-        secrets = [name for name, used in (("token", self.has_secret), ("admins", self.has_admin)) if used]
+        secrets = [
+            name for name, used in (("token", self.has_secret), ("admins", self.has_admin or self.is_protected)) if used
+        ]
         if secrets:
             entry["secrets"] = [{"source": name, "target": f"/run/secrets/{name}"} for name in secrets]
         return entry

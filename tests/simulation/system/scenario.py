@@ -15,6 +15,7 @@ from tests.simulation.system import (  # noqa: F401 - they add steps
     convergence,
     datasteps,
     disasters,
+    evidencesteps,
     kernel,
     lastingfaults,
     membersearch,

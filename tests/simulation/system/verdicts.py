@@ -339,19 +339,11 @@ async def a_failed_fix_says_that_the_site_is_still_down(user):
     web = replace(WEB, check_interval="1s")
     still_down = f"shop is still down at {URL}, as before this deployment"
     for others, ending in (((), ""), ((replace(web, name="blog", host="blog.test"),), ". Its other addresses work")):
-        await start_with(user, replace(web, fails=visitors.WITH_500), *others)
+        await start_with(user, web, *others)
+        await deploy(user, replace(web, fails=visitors.WITH_500), *others, options=[ALLOW])
         output = await deploy(user, replace(web, build=2, broken=True), *others, status=1)
         assert output.endswith(f"{still_down}{ending}\n"), output
         await deploy(user, web, *others)
-
-
-@case
-async def a_first_deployment_warns_of_a_500(user):
-    await user.world.shoal("rm", STACK, "--yes", "--volumes")
-    user.deployed = None
-    output = await deploy(user, replace(WEB, fails=visitors.WITH_500))
-    assert f"warning: {URL} gives 500 Internal Server Error" in output, output
-    assert " gives " not in await deploy(user, WEB, replace(WEB, name="blog", host="blog.test", in_maintenance=True))
 
 
 @case
@@ -411,7 +403,7 @@ async def a_published_port_that_refuses_is_rolled_back(user):
 async def a_page_that_becomes_an_error_is_rolled_back_and_a_login_is_not(user):
     web = replace(WEB, check_interval="1s")
     await start_with(user, web)
-    for fails, text in ((visitors.WITH_404, "404 Not Found"), (visitors.WITH_LOOP, "more than 5 redirects")):
+    for fails, text in ((visitors.WITH_404, "404 Not Found"), (visitors.WITH_LOOP, "a redirect loop")):
         output = await deploy(user, replace(web, setting=2, fails=fails), status=1)
         assert text in output, output
         assert request(user.world) == 200
@@ -452,7 +444,7 @@ async def what_is_broken_on_purpose_or_was_broken_before_passes(user):
     await deploy(user, replace(web, setting=3), replace(API, replicas=0))
     await deploy(user, replace(web, setting=4), replace(API, replicas=1))
     await deploy(user, replace(web, fails=visitors.WITH_500), API, options=[ALLOW])
-    await deploy(user, replace(web, setting=5, fails=visitors.WITH_500), API)
+    await deploy(user, replace(web, fails=visitors.WITH_500), replace(API, setting=2))
 
 
 @case

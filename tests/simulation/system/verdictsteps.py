@@ -18,19 +18,19 @@ TAKEOVER_S = 400
 GUARANTEE = "success is true"
 
 
-async def _find_site(user):
+async def find_site(user):
     """Returns None unless all is well."""
     web = user.world.project.with_role("web")[0]
     is_served = visitors.request(user.world, user.world.default_manager(), f"http://{SITE}") == 200
     return web if is_served and not web.canary and not web.starts and await is_sound(user) else None
 
 
-async def _deploy_with(user, web, *options, host=None, accident=None, **changes):
+async def deploy_with(user, web, *options, manager=None, accident=None, **changes):
     world = user.world
     world.project = world.project.with_changed(world.project.named(web.name), **changes)
     world.note(f"# edit {web.name}: {changes}")
     user.replayable = False
-    return await user.deploy(*options, host=host, accident=accident)
+    return await user.deploy(*options, host=manager, accident=accident)
 
 
 @step(2, since=SINCE)
@@ -44,25 +44,25 @@ async def version_without_its_page(user, rng):
 
 
 async def _deploy_broken(user, rng, failures):
-    if (web := await _find_site(user)) is None:
+    if (web := await find_site(user)) is None:
         return
     user.had_trouble = True
     fails = rng.choice(failures)
-    command = await _deploy_with(user, web, *rng.choice([[], ["--atomic"]]), fails=fails, check_interval="30s")
+    command = await deploy_with(user, web, *rng.choice([[], ["--atomic"]]), fails=fails, check_interval="30s")
     if user.is_calm():
         user.require(command.status != 0, GUARANTEE, f"a version that fails {fails} was deployed")
         status = visitors.request(user.world, user.world.default_manager(), f"http://{SITE}")
         user.require(status == 200, GUARANTEE, f"the site gives {status} after the rollback:\n{command.output}")
-    await _deploy_with(user, web, fails="", check_interval=web.check_interval)
+    await deploy_with(user, web, fails="", check_interval=web.check_interval)
 
 
 @step(1, since=SINCE)
 async def version_with_a_closed_route(user, rng):
-    if (web := await _find_site(user)) is None or web.debug_port:
+    if (web := await find_site(user)) is None or web.debug_port:
         return
     async with harmless(user, "a route whose port is closed"):
-        await _deploy_with(user, web, debug_port="closed")
-        await _deploy_with(user, web, setting=web.setting + 1)
+        await deploy_with(user, web, debug_port="closed")
+        await deploy_with(user, web, setting=web.setting + 1)
 
 
 async def await_leader(world):
@@ -80,7 +80,7 @@ async def await_leader(world):
 async def abandoned_deployment(user, rng):
     """The client, or its manager, is killed at any request after the revision has begun."""
     world = user.world
-    if (web := await _find_site(user)) is None:
+    if (web := await find_site(user)) is None:
         return
     fails, kills_manager = rng.choice(["", visitors.WITH_500]), rng.random() < 0.4
     host, requests = rng.choice(world.working_managers()), []
@@ -101,7 +101,7 @@ async def abandoned_deployment(user, rng):
                 host.kill_daemon()
 
     options = rng.choice([[], ["--atomic"]])
-    await _deploy_with(user, web, *options, host=host, accident=kill, fails=fails, setting=web.setting + 1)
+    await deploy_with(user, web, *options, manager=host, accident=kill, fails=fails, setting=web.setting + 1)
     revision = await await_leader(world)
     if "daemon" in user.faults:
         await user.end_fault("daemon")
@@ -113,4 +113,4 @@ async def abandoned_deployment(user, rng):
         user.require(
             revision["Result"] == "succeeded" or is_incomplete, GUARANTEE, f"a healthy version has got {revision}"
         )
-    await _deploy_with(user, web, fails="")
+    await deploy_with(user, web, fails="")

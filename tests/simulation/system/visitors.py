@@ -7,10 +7,11 @@ changes its data.
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import time
 from functools import partial
-from urllib.parse import urlsplit
+from urllib.parse import urljoin, urlsplit
 
 WITH_500 = "with 500"
 WITH_404 = "with 404"
@@ -19,11 +20,20 @@ WITH_LOOP = "with a loop"
 WITH_500_FOR_VISITORS = "with 500 once it has traffic"
 """So its node does not hold the task, and only the verdict finds the error."""
 WITH_503 = "with 503"
-WHILE_WARMING_UP = "with 503 for 30 s"
+WHILE_WARMING_UP = "with 503 for 40 s"
 FOR_45_S = "with 500 for 45 s"
 WITH_OLD_BACKEND = "with 500 if the called service has another setting"
-_FIRST_ERRORS = {WHILE_WARMING_UP: (503, 30), FOR_45_S: (500, 45)}
+BY_HANGING = "by hanging"
+FOR_OTHER_HOSTS = "with 400 for another host name"
+WITH_LOGIN = "with a redirect to its login"
+BEHIND_LOGIN = "with 500 at its login"
+LOGIN, SEE_OTHER = "/login", 303
+HANGS, HANG_S = 599, 30
+"""In place of a status."""
+_AT_LOGIN = {WITH_LOGIN: 200, BEHIND_LOGIN: 500}
+_FIRST_ERRORS = {WHILE_WARMING_UP: (503, 40), FOR_45_S: (500, 45)}
 _STATUSES = {WITH_500_FOR_VISITORS: 500, WITH_503: 503, WITH_500: 500, WITH_404: 404, WITH_401: 401, WITH_LOOP: 302}
+_STATUSES[BY_HANGING] = HANGS
 AFTER_12_S = "after 12 s"
 CRASH_S = 12.0
 
@@ -31,7 +41,7 @@ _turns = itertools.count()
 _backend_turns = itertools.count()
 
 
-def routes(world, cluster, changing_tasks):
+def routes(world, host, cluster, changing_tasks):
     """The endpoints of the product, with this module in place of its sockets. Release 0.3.1 has none."""
     try:
         from api.server.routers import deploychecks
@@ -43,7 +53,8 @@ def routes(world, cluster, changing_tasks):
     async def fetch_head(address, url, cookies=""):
         if (port := urlsplit(url).port) is not None:
             return connections.ResponseHead(request_port(world, world.network.node_at(address), port))
-        return connections.ResponseHead(request(world, world.network.node_at(address), url), location=url)
+        status = request(world, world.network.node_at(address), url)
+        return connections.ResponseHead(await delay(status), locate(status, url))
 
     async def accepts(address, port):
         return any(
@@ -58,7 +69,7 @@ def routes(world, cluster, changing_tasks):
 
     connections.fetch_head = fetch_head
     connections.accepts_connections = accepts
-    of_service = partial(responses.probe_urls, cluster)
+    of_service = partial(responses.probe_urls, cluster, host.networks.request_status)
     return deploychecks.routes(
         cluster,
         no_listeners,
@@ -68,6 +79,16 @@ def routes(world, cluster, changing_tasks):
         changing_tasks,
         no_compose_containers,
     )
+
+
+async def delay(status):
+    if status == HANGS:
+        await asyncio.sleep(HANG_S)
+    return status
+
+
+def locate(status, url):
+    return urljoin(url, LOGIN) if status == SEE_OTHER else url
 
 
 def accepts_at(container, port):
@@ -94,7 +115,7 @@ def request(world, host, url):
     backends = [found for found in _find_backends(world, service) if accepts_at(found, route.backend.port)]
     if not backends:
         return 503
-    return respond(world, backends[next(_turns) % len(backends)])
+    return respond(world, backends[next(_turns) % len(backends)], url)
 
 
 def request_port(world, host, port):
@@ -109,7 +130,13 @@ def _find_published(world, host, port):
     return [container for service in services for container in _find_backends(world, service)]
 
 
-def respond(world, container):
+def respond(world, container, url=""):
+    """Returns the status. `world.glitch` may replace it, but not for a visitor."""
+    status = _choose_status(world, container, urlsplit(url))
+    return world.glitch(container, status) if url.endswith("/") else status
+
+
+def _choose_status(world, container, url):
     if container.env.get("SESSIONS"):
         session = container.host.volume_path(container.data_volume) / "session"
         session.touch()
@@ -118,6 +145,10 @@ def respond(world, container):
     if called and not any(other.serving and other.env.get("FAILS") != WITH_500 for other in world.containers(called)):
         return 502
     fails = container.env.get("FAILS")
+    if fails == FOR_OTHER_HOSTS:
+        return 200 if url.hostname.startswith("shop.") else 400
+    if fails in _AT_LOGIN:
+        return _AT_LOGIN[fails] if url.path == LOGIN else SEE_OTHER
     if fails in _FIRST_ERRORS:
         status, duration_s = _FIRST_ERRORS[fails]
         return status if time.time_ns() - container.started_ns < duration_s * 1e9 else 200

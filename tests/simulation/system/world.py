@@ -79,6 +79,8 @@ class World:
         """Called for each question of a command. None: there is no terminal."""
         self.questions = []
         self.error_of_leader = ""
+        self.glitch = lambda container, status: status
+        """Gets each response to a check of a first page, and returns its status."""
         """With it, the leader's check of a deployment fails at its start."""
         """The runs of the leader's program, each with its order and its command."""
         self.accident_of_leader = None

@@ -22,7 +22,7 @@ from api.types.swarm import ServiceSpec, TaskSpec
 from cli.host import cleanup, install
 from cli.swarm import status
 from cli.swarm.access.command import list_issued_since
-from cli.swarm.deploy.apply.addresses import describe_response
+from cli.swarm.deploy.apply.summary import describe_response
 from cli.swarm.deploy.checks.grants import warn_of_new_hosts
 from cli.swarm.deploy.plan import sharedhosts
 from manager.stacks.history import changed_service_names

@@ -6,13 +6,11 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from api.rules.rollout.addresses import judge_url
 from api.types.httpproxy import HttpListeners
 from api.types.labels import STACK_LABEL
 from api.types.readiness import UrlResponse
-from cli.swarm.deploy.apply.returning import choose_returning
-from cli.swarm.deploy.apply.verdict import judge_url
 from daemon.features.deploychecks import pages
-from tests.unit.cli.deploy.test_plan_text import UPLOADS, service_with
 from tests.unit.manager import make
 from tests.unit.manager.test_local_restarts import view_of
 
@@ -108,8 +106,6 @@ async def test_a_location_and_its_cookies_stay_data(visit):
     assert "\r\nCookie: a=1\r\n" in request
 
 
-@pytest.mark.parametrize(("keys", "expected"), [({}, {"web", "shop_weboffice"}), (UPLOADS, {"shop_weboffice"})])
-async def test_a_service_with_data_does_not_return_for_the_target_of_its_redirect(visit, keys, expected):
+async def test_an_error_after_a_redirect_belongs_to_the_service_that_gives_it(visit):
     address, _ = await visit(redirect("/office"), "500")
-    specs = [replace(service_with(keys).spec, name="web"), replace(service_with({}).spec, name="shop_weboffice")]
-    assert choose_returning(specs, specs, [], [address.service]) == expected
+    assert (address.service, address.redirected_by) == ("shop_weboffice", "web")

@@ -35,7 +35,7 @@ def removed_writer(client: Client, sources: Collection[str]) -> str:
 
 
 def wait_for_givers(client: Client, stack: str, givers: Mapping[str, Collection[str]], timeout_s: float) -> None:
-    """`givers`: as `Changes.givers`. Their updates have been sent. Raises Conflict if one fails, or is late."""
+    """`givers`: as `Plan.givers`. Their updates have been sent. Raises Conflict if one fails, or is late."""
 
     def describe_awaited() -> str:
         for name, service in _services_among(client, stack, givers).items():

@@ -72,11 +72,15 @@ def has_left_data(old: ServiceSpec, new: ServiceSpec) -> bool:
 
 def find_unsettled(history: StackHistory, changed: Sequence[ServiceSpec]) -> list[RevisionView]:
     """Returns the last deployments whose verdict a new one with these changes takes over: those that were interrupted,
-    and those that have broken an address, if it only repeats them. Otherwise a second run would report the broken site
-    as deployed. Any other change after a failure may be a repair, and is judged by itself."""
-    unsettled = []
-    for revision in _list_recent(history):
+    and those that have left an address broken, if it only repeats them. Otherwise a second run would report the broken
+    site as deployed. Any other change after a failure may be a repair, and is judged by itself."""
+    unsettled: list[RevisionView] = []
+    # However old it is, only a check that passes ends this state.
+    broken = [revision for revision in history.revisions[-1:] if revision.is_live_but_broken]
+    for revision in broken or _list_recent(history):
         is_repeated = all(_is_same(spec, _find_spec(revision, spec.name)) for spec in changed)
+        if revision.is_live_but_broken and is_repeated:
+            return [*unsettled, revision]
         if revision.result is not Result.INTERRUPTED and (revision.result.is_good or not is_repeated):
             break
         unsettled.append(revision)

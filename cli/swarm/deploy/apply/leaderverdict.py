@@ -6,11 +6,11 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import InvalidArgument
+from api.rules.rollout.reasons import Line
 from api.types.stacks import Failure, Result, RevisionView, StackHistory
-from cli import output
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
-from cli.swarm.deploy.apply.leftstate import to_message
+from cli.swarm.deploy.apply.failure import Explained, from_record
 from cli.swarm.deploy.lock import stack_path
 
 POLL_S: Final = 1.0
@@ -29,10 +29,10 @@ def read_verdict(client: Client, stack: str, number: int, timeout_s: float) -> s
     if revision.result is Result.SUCCEEDED:
         return f"{stack} is deployed"
     failure = revision.failure or Failure()
-    lines = [to_message(failure)]
+    lines = from_record(failure)
     if revision.result is Result.INTERRUPTED and failure.not_deployed:
-        lines.append(f"not deployed: {', '.join(failure.not_deployed)}. To complete it, run the command again")
-    raise InvalidArgument("\n".join(map(output.make_printable, "\n".join(lines).splitlines())))
+        lines.append(Line(f"not deployed: {', '.join(failure.not_deployed)}. To complete it, run the command again"))
+    raise Explained(lines)
 
 
 def _fetch_revision(client: Client, stack: str, number: int) -> RevisionView | None:

@@ -1,42 +1,86 @@
-"""Tries the URLs and the published ports of services once."""
+"""Tries the URLs and the published ports of services."""
 
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
+from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import NotFound
-from api.rules import httplabels, publishing
+from api.rules import httplabels, pagestatus, publishing
+from api.rules.rollout.addresses import Address, Certificate, judge_port, judge_task, judge_url, name_port
+from api.rules.rollout.state import Terms
 from api.types.readiness import PortRequest, PortResponse, UrlResponse
+from api.types.servicestatus import ServiceReport
+from api.types.stacks import StackHistory
 from api.types.swarm import PortConfig
 from api.types.swarm_views import ServiceView
 from base import decoding
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.retry import call_with_retries
-from cli.swarm.deploy.apply import verdict
-from cli.swarm.deploy.apply.progress import read_report
-from cli.swarm.deploy.apply.verdict import Address
-from cli.swarm.deploy.swarm import Deployed, replicas_of
+from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.progress import read_report
+from cli.swarm.deploy.swarm import Deployed, replicas_of, services_of
+
+HTTP_PORT: Final = 80
+RETRY_S: Final = 0.5
+
+
+def list_http_ports(history: StackHistory, stack: Stack) -> dict[str, list[int]]:
+    """Returns `StackRevision.http_ports`. A service keeps those of the last file that had it, because `shoal env set`
+    reads no Compose file, and a label would change the service."""
+    present = {spec.name for spec in history.present}
+    declared = {}
+    for revision in history.revisions:
+        declared.update({name: ports for name, ports in revision.http_ports.items() if name in present})
+    if stack.is_from_file:
+        for service in stack.services:
+            if service.http_ports or service.spec.name in declared:
+                declared[service.spec.name] = service.http_ports
+    return declared
 
 
 class Prober:
-    def __init__(self, client: Client, statuses: Mapping[str, int]) -> None:
-        """`statuses`: as in `StackRevision`."""
-        self._client = client
-        self._statuses = statuses
+    def __init__(self, client: Client, stack: str, http_ports: Mapping[str, Sequence[int]] | None) -> None:
+        """`http_ports`: as in `StackRevision`. None for a rollback, which must be able to return to a version that
+        lacks a page."""
+        self._client, self._stack, self._http_ports = client, stack, http_ports
+        self._pages: Collection[str] = ()
+        self._services: Mapping[str, Deployed] = {}
 
-    def try_services(
-        self, services: Collection[Deployed], http_targets: Mapping[str, Sequence[int]] | None = None
-    ) -> dict[str, Address]:
-        """A port gets a request if its target is in `http_targets`, or if it has responded to one before."""
-        tries = {
-            service.id: partial(self._try_service, service, http_targets[service.spec.name] if http_targets else ())
-            for service in services
-        }
+    def try_before(self, services: Mapping[str, Deployed]) -> dict[str, Address]:
+        """An address keeps its first good response. Only one without is tried again."""
+        found = self._try_services(services.values(), services)
+        for _ in range(pagestatus.TRIES - 1):
+            failing = [address for address in found.values() if _may_pass_later(address)]
+            if not failing:
+                break
+            time.sleep(RETRY_S)
+            again = self._try_services(_select_owners(services, failing), services)
+            found |= {address.name: again.get(address.name, address) for address in failing}
+        return found
+
+    def try_stack(self, terms: Terms, addresses: Collection[Address] | None) -> list[Address]:
+        """Tries at least these addresses. None: all that the stack has now."""
+        self._pages = terms.pages
+        if addresses is None:
+            self._services = call_with_retries(partial(services_of, self._client, self._stack))
+        services = self._services.values() if addresses is None else _select_owners(self._services, addresses)
+        return list(self._try_services(services, terms.checked).values())
+
+    def _try_services(self, services: Collection[Deployed], requested: Collection[str]) -> dict[str, Address]:
+        """An HTTP port gets a request if its service is among `requested`, or if it has responded to one before."""
+        tries = {}
+        for service in services:
+            name, targets = service.spec.name, []
+            if self._http_ports is not None and name in requested:
+                targets = [HTTP_PORT, *self._http_ports.get(name, ())]
+            tries[service.id] = partial(self._try_service, service, targets)
         # The requests for ports depend on each other, so only the services without ports share a round trip.
         together = [service.id for service in services if not service.spec.on_mesh]
         found: dict[str, list[Address]] = {}
@@ -51,27 +95,24 @@ class Prober:
         if spec.mode.is_job:
             return []
         addresses = [*self._try_urls(service), *self._try_ports(service, http_targets)]
-        if all(address.works for address in addresses):
+        if all(address.works and not address.has_server_error for address in addresses):
             return addresses
-        if replicas_of(spec, None) and not self._has_canary(spec.name):
-            return addresses
-        return [msgspec.structs.replace(address, is_off_on_purpose=True) for address in addresses]
-
-    def _has_canary(self, name: str) -> bool:
-        canary = read_report(self._client, name).canary
-        return canary is not None and canary.waiting
+        report = read_report(self._client, spec.name)
+        if not replicas_of(spec, None) or _has_canary(report):
+            return [replace(address, is_off_on_purpose=True) for address in addresses]
+        return [replace(address, certificate=_find_certificate(address, report)) for address in addresses]
 
     def _try_urls(self, service: Deployed) -> Iterator[Address]:
-        routes = httplabels.routes(service.spec.labels)
-        if not routes:
+        if not httplabels.routes(service.spec.labels):
             return
-        responses = self._client.post(f"{service_path(service.id)}/responses", list[UrlResponse], None)
-        for response in responses:
+        for response in self._client.post(f"{service_path(service.id)}/responses", list[UrlResponse], None):
+            address = judge_url(response, service.spec.name, was_page=response.url in self._pages)
             is_off = response.is_maintenance
-            address = verdict.judge_url(response, service.spec.name, was_page=response.url in self._statuses)
-            if address.redirected_by and self._has_canary(address.service):
+            if address.redirected_by and _has_canary(read_report(self._client, address.service)):
                 is_off = True
-            yield msgspec.structs.replace(address, is_off_on_purpose=is_off)
+            yield replace(address, is_off_on_purpose=is_off)
+            if response.task_status is not None:
+                yield judge_task(response, address.service, response.task_status)
 
     def _try_ports(self, service: Deployed, http_targets: Sequence[int]) -> Iterator[Address]:
         if not service.spec.on_mesh:
@@ -86,20 +127,45 @@ class Prober:
         declared = {
             port.published_port for port in ports if port.protocol == "tcp" and port.target_port in http_targets
         }
-        http_ports = [port for port in tried if port in declared or verdict.name_port(port) in self._statuses]
+        http_ports = [port for port in tried if port in declared or name_port(port) in self._pages]
         responses = self._request_ports(service, [port for port in http_ports if port not in closed])
         for port in tried:
-            name = verdict.name_port(port)
+            name = name_port(port)
             if port in closed:
                 yield Address(name=name, service=service.spec.name, works=False, state="refuses connections")
             else:
                 response = responses.get(port, PortResponse(port=port))
-                yield verdict.judge_port(response, service.spec.name, was_http=name in self._statuses)
+                yield judge_port(response, service.spec.name, was_http=name in self._pages)
 
     def _request_ports(self, service: Deployed, ports: list[int]) -> dict[int, PortResponse]:
         if not ports:
             return {}
         path = f"{service_path(service.id)}/port-responses"
-        request = PortRequest(ports=ports, is_patient=all(verdict.name_port(port) in self._statuses for port in ports))
+        request = PortRequest(ports=ports, is_patient=all(name_port(port) in self._pages for port in ports))
         responses = self._client.post(path, list[PortResponse], request)
         return {response.port: response for response in responses}
+
+
+def _may_pass_later(address: Address) -> bool:
+    """Many files publish a port that only some settings open, and that must cost no time."""
+    is_failing = address.has_server_error or address.is_silent or (not address.works and bool(address.status))
+    return is_failing and not address.is_off_on_purpose and address.certificate is Certificate.PRESENT
+
+
+def _select_owners(services: Mapping[str, Deployed], addresses: Collection[Address]) -> Collection[Deployed]:
+    owners = {address.redirected_by or address.service for address in addresses}
+    # A service of another stack may have taken an address.
+    return [services[name] for name in sorted(owners)] if owners <= services.keys() else services.values()
+
+
+def _has_canary(report: ServiceReport) -> bool:
+    return report.canary is not None and report.canary.waiting
+
+
+def _find_certificate(address: Address, report: ServiceReport) -> Certificate:
+    """Without one, the proxy refuses the handshake."""
+    if report.http is not None and address.name.startswith("https:") and not address.status:
+        for certificate in report.http.certificates:
+            if certificate.host == address.host and certificate.state == "missing":
+                return Certificate.REFUSED if certificate.error else Certificate.ORDERED
+    return Certificate.PRESENT

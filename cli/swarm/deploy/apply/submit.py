@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -15,25 +14,41 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
 from api.rules.rollout.excuses import has_unplaced_replica, needs_restart, take_baseline
+from api.rules.rollout.reasons import Line
 from api.rules.rollout.templates import is_same_template
 from api.types.labels import CANARY, SCHEDULE
 from api.types.progress import Baseline, ProgressRequest
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest, ServiceReport
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import ServiceCreated, ServiceView, TaskView
-from cli.output import make_printable
 from cli.swarm.common.logins import auth_header
 from cli.swarm.common.retry import apply_once, call_with_retries
-from cli.swarm.deploy.apply.progress import is_stuck, read_state
+from cli.swarm.deploy.apply.failure import Explained
 from cli.swarm.deploy.apply.readback import changes_by_others, describe_deviations, with_changes_since
-from cli.swarm.deploy.apply.watch import Watch, is_rolled_back, job_iteration_of
 from cli.swarm.deploy.model import IMAGE_ID, StackService
-from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.options import Options
+from cli.swarm.deploy.plan.plan import Plan
+from cli.swarm.deploy.progress import is_rolled_back, is_stuck, job_iteration_of, read_state
 from cli.swarm.deploy.swarm import read_existing, services_of, to_deployed
 
 TRIES: Final = 5
 
 State = tuple[ServiceReport, list[TaskView], ServiceView]
+
+
+class Watch(msgspec.Struct, frozen=True, kw_only=True):
+    """A service that a deployment has sent, or leaves as it is."""
+
+    id: str
+    change: ProgressRequest
+    planned: ServiceSpec
+    """As the managers store it."""
+    sent: bool
+    restarts_by_default: bool = False
+    """As in `StackService`. Set only for a new service."""
+    has_listened: bool = False
+    """This and the next are as in `Seen`."""
+    is_awaited: bool = True
 
 
 class _Update(msgspec.Struct):
@@ -47,36 +62,24 @@ class _Update(msgspec.Struct):
     """A request has had no clear result."""
 
 
-class _ChangedSincePlan(InvalidArgument):
-    """Its message is the whole report."""
-
-
 class Submitter:
-    def __init__(
-        self,
-        client: Client,
-        changes: Changes,
-        confirm: Callable[[], None],
-        describe_skipped: Callable[[], list[str]],
-        *,
-        send_logins: bool,
-        ignore_majority: bool,
-    ) -> None:
-        """`confirm`: as for `Rollout`. `describe_skipped` returns the last lines of an error."""
+    def __init__(self, client: Client, plan: Plan, confirm: Callable[[], None], options: Options) -> None:
+        """`confirm` is called before each change, and raises an error to prevent it."""
         self._client = client
-        self._changes = changes
-        self._confirm = confirm
-        self._describe_skipped = describe_skipped
-        self._send_logins = send_logins
-        self._ignore_majority = ignore_majority
+        self.plan = plan
+        self.confirm = confirm
+        self._send_logins = options.with_registry_auth
+        self._ignore_majority = options.ignore_majority
+        self.submitted: dict[str, ServiceSpec] = {}
+        """The specs that were sent, as the managers store them. A request may have been lost."""
 
     def is_planned(self, name: str) -> bool:
         """Whether the plan sends the service. Any other one is sent only if it turns out to need a restart."""
-        return name in self._changes.changed or name not in self._changes.current or self._send_logins
+        return name in self.plan.changed or name not in self.plan.current or self._send_logins
 
     def read_states(self, names: Sequence[str]) -> dict[str, State]:
         """Of existing services, at once. They are outdated once anything is sent or awaited."""
-        reads = {name: partial(self._read_state, self._changes.current[name].id) for name in names}
+        reads = {name: partial(self._read_state, self.plan.current[name].id) for name in names}
         return call_with_retries(partial(read_existing, self._client, reads))
 
     def _read_state(self, identifier: str) -> State:
@@ -87,15 +90,15 @@ class Submitter:
     def submit(self, service: StackService, state: State | None = None) -> Watch:
         """Creates or updates the service if it needs that. Raises InvalidArgument if the managers refuse it. `state`:
         from `read_states`."""
-        spec = self._changes.spec(service)
+        spec = self.plan.spec(service)
         headers = auth_header(spec.task_template.container_spec.image) if self._send_logins else {}
-        if spec.name in self._changes.current:
+        if spec.name in self.plan.current:
             return self._submit_existing(service, spec, headers, state)
         identifier = apply_once(
             partial(self._create, spec, headers, built=service.build), partial(self._find, spec.name)
         )
         planned = call_with_retries(partial(self._as_stored, identifier, spec, built=service.build))
-        self._changes.submitted[spec.name] = planned
+        self.submitted[spec.name] = planned
         view = self._read_back(service, identifier, planned, None, sent=True)
         change = ProgressRequest(
             template=view.spec["TaskTemplate"], iteration=job_iteration_of(view), sent=True, baseline=Baseline()
@@ -105,19 +108,17 @@ class Submitter:
             change=change,
             planned=planned,
             sent=True,
-            submitted_at=time.monotonic(),
-            is_new=True,
             restarts_by_default=service.restarts_by_default,
         )
 
     def _submit_existing(
         self, service: StackService, spec: ServiceSpec, headers: dict[str, str], state: State | None
     ) -> Watch:
-        current, changed = self._changes.current[spec.name], self._changes.changed
+        current, changed = self.plan.current[spec.name], self.plan.changed
         report, tasks, before = state or call_with_retries(partial(self._read_state, current.id))
         baseline = take_baseline(
             report,
-            replaces_tasks=spec.name in self._changes.replaced,
+            replaces_tasks=spec.name in self.plan.replaced,
             awaits_members=self._ignore_majority or not changed,
         )
         if baseline.keeps_tasks:
@@ -151,7 +152,6 @@ class Submitter:
             change=change,
             planned=planned,
             sent=sent,
-            submitted_at=time.monotonic(),
             has_listened=report.listens,
             is_awaited=is_awaited,
         )
@@ -168,7 +168,7 @@ class Submitter:
         has_new_template = before is None or not is_same_template(
             view.spec["TaskTemplate"], before.spec["TaskTemplate"]
         )
-        if not self._changes.stack.is_from_file and CANARY in service.spec.labels and has_new_template:
+        if not self.plan.stack.is_from_file and CANARY in service.spec.labels and has_new_template:
             with contextlib.suppress(Conflict):  # no canary waits
                 call_with_retries(partial(self._client.request, "POST", f"/services/{identifier}/promote"))
         if not is_rolled_back(view):
@@ -185,29 +185,25 @@ class Submitter:
         raise InvalidArgument(f"cannot update service {spec.name}: {result.error}")
 
     def _find_deviations(self, view: ServiceView, planned: ServiceSpec) -> list[str]:
-        current = self._changes.current.get(planned.name)
+        current = self.plan.current.get(planned.name)
         return describe_deviations(to_deployed(view).spec, planned, current.spec if current is not None else None)
 
     def require_planned(self, view: ServiceView, planned: ServiceSpec) -> None:
         """Raises InvalidArgument if another command has overwritten the spec."""
         if not (deviations := self._find_deviations(view, planned)):
             return
-        lines = [
-            f"the deployment of {self._changes.stack.name} failed",
-            f"{planned.name}: failed, another command has changed it. Deploy again",
-            *deviations,
-        ]
-        raise InvalidArgument("\n".join(map(make_printable, [*lines, *self._describe_skipped()])))
+        heading = Line(f"{planned.name}: failed, another command has changed it. Deploy again")
+        raise Explained([heading, *(Line("", line) for line in deviations)])
 
     def _fetch_service(self, identifier: str) -> ServiceView:
         return self._client.get(f"/services/{identifier}", ServiceView)
 
     def _create(self, spec: ServiceSpec, headers: dict[str, str], *, built: bool) -> str:
-        self._confirm()
+        self.confirm()
         return self._client.post("/services/create", ServiceCreated, spec, headers, localImage=built).id
 
     def _find(self, name: str) -> str | None:
-        deployed = services_of(self._client, self._changes.stack.name).get(name)
+        deployed = services_of(self._client, self.plan.stack.name).get(name)
         return deployed.id if deployed is not None else None
 
     def _update(self, update: _Update) -> None:
@@ -217,7 +213,7 @@ class Submitter:
             try:
                 call_with_retries(partial(self._send, update))
                 return
-            except (NotFound, Unavailable, _ChangedSincePlan):
+            except (NotFound, Unavailable, Explained):
                 raise
             except ShoalError as error:
                 if tries == TRIES or not isinstance(error, OutOfSequence):
@@ -229,13 +225,13 @@ class Submitter:
         if update.may_be_stored and self._is_stored(update, view):
             return
         name, stored = update.spec.name, to_deployed(view)
-        planned_from = self._changes.current[name]
+        planned_from = self.plan.current[name]
         # The update replaces the whole spec, so it would undo changes that the plan has not shown.
-        if changes := changes_by_others(stored, planned_from, self._changes.submitted.get(name)):
+        if changes := changes_by_others(stored, planned_from, self.submitted.get(name)):
             raise self._changed_since_plan(name, changes)
         spec = with_changes_since(update.spec, planned_from.spec, stored.spec)
-        self._confirm()
-        self._changes.submitted[name] = update.planned
+        self.confirm()
+        self.submitted[name] = update.planned
         path, version = f"/services/{view.id}/update", view.version.index
         try:
             self._client.request("POST", path, spec, update.headers, version=version, localImage=update.built)
@@ -244,23 +240,18 @@ class Submitter:
             raise
         except ShoalError:
             if not update.may_be_stored:
-                del self._changes.submitted[name]
+                del self.submitted[name]
             raise
 
-    def _changed_since_plan(self, name: str, changes: list[str]) -> _ChangedSincePlan:
-        stack = self._changes.stack
+    def _changed_since_plan(self, name: str, changes: list[str]) -> Explained:
+        stack = self.plan.stack
         advice = "Deploy again to replace this change. To keep it, first add it to the Compose file"
         if stack.is_rollback:
             advice = "Roll back again to replace this change. To keep it, add it to the Compose file and deploy again"
         if stack.is_patch:
             advice = "Run the command again"
-        lines = [
-            f"the deployment of {stack.name} failed",
-            f"{name}: failed, another command has changed it since the plan",
-            *changes,
-            advice,
-        ]
-        return _ChangedSincePlan("\n".join(map(make_printable, [*lines, *self._describe_skipped()])))
+        heading = Line(f"{name}: failed, another command has changed it since the plan")
+        return Explained([heading, *(Line("", line) for line in changes), Line(advice)])
 
     def _is_stored(self, update: _Update, view: ServiceView) -> bool:
         """A second update would run a job again, and replace the spec that a rollback returns to."""
@@ -272,7 +263,7 @@ class Submitter:
         if planned.mode.is_job and SCHEDULE not in planned.labels:
             return job_iteration_of(view) != job_iteration_of(before)
         # The count may be all that the update changes. A login, which no spec shows, is sent again.
-        was, now = self._changes.current[planned.name].spec.mode, to_deployed(view).spec.mode
+        was, now = self.plan.current[planned.name].spec.mode, to_deployed(view).spec.mode
         is_counted = now != was or now == planned.mode
         return is_counted and to_deployed(view).spec != to_deployed(before).spec
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -11,70 +11,39 @@ import msgspec
 from msgspec.structs import replace
 
 from api.client.client import Client, segment
-from api.errors import InvalidArgument, NotFound, OutOfSequence, ShoalError
-from api.rules import publishing, runoptions, templates
+from api.errors import InvalidArgument, ShoalError
 from api.rules.origin import inherit_origin
 from api.rules.references import files_of
 from api.rules.specdiff import describe_file_differences, with_same_run
 from api.rules.specform import normal_task
-from api.types.labels import PORT_CHECK, SCHEDULE
+from api.types.labels import SCHEDULE
 from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView, SpecView
-from cli.swarm.common.retry import apply_once, call_with_retries
-from cli.swarm.deploy.apply.progress import is_stuck
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
-from cli.swarm.deploy.model import File, Stack, StackService
+from cli.swarm.deploy.model import File, StackService
 from cli.swarm.deploy.plan import plantext
-from cli.swarm.deploy.swarm import Deployed, list_versions, read_existing, replicas_of
+from cli.swarm.deploy.plan.plan import Plan
+from cli.swarm.deploy.progress import is_stuck
+from cli.swarm.deploy.swarm import list_versions, read_existing, replicas_of
 
-UPDATE_TRIES: Final = 5
 ALLOW_UNKNOWN_LABELS: Final = "--allow-unknown-labels"
 
 
-class Changes:
-    """The constructor only reads. Raises InvalidArgument for a missing external object."""
+class Comparison:
+    """Makes a `Plan`. It only reads, and raises InvalidArgument for a missing external object."""
 
-    def __init__(
-        self,
-        client: Client,
-        stack: Stack,
-        current: Mapping[str, Deployed],
-        removed: Sequence[str],
-        removed_last: Sequence[str] = (),
-    ) -> None:
-        """`removed`: the services to remove before the rollout; `removed_last`: after it."""
-        self._client, self.stack, self.current = client, stack, current
+    def __init__(self, client: Client, draft: Plan) -> None:
+        """`draft`: has the stack, the present services and the removals."""
+        self._client, self.stack, self.current = client, draft.stack, draft.current
         self.notes: list[str] = []
         self._ids: dict[tuple[str, str], str] = {}
-        with client.read_ahead([self._missing_networks, *(partial(self._file_id, file) for file in stack.files)]):
-            self.networks = self._missing_networks()
-            self.files = self._missing_files()
-        self._removed, self.removed_last = removed, removed_last
-        self.removed_names = [*removed, *removed_last]
-        self.priorities: dict[str, dict[str, str]] = {}
-        """For services of `removed_last`, the labels with which they keep their routes until then."""
-        self.givers: dict[str, dict[str, set[str]]] = {}
-        """For each service, those that stay and give data up to it, each with the sources of those mounts."""
-        self.taken_over: dict[str, set[str]] = {}
-        """By service, the data to which it begins to write."""
-        self.ready: set[str] = set()
-        """The services whose tasks ran as planned when the rollout last looked."""
-        self.steady: set[str] = set()
-        """Those of them that had also passed their monitoring period."""
-        self.serving: set[str] = set()
-        """The services of which a new task ran then, also if the managers were still watching their update."""
-        self.lines: list[str] = []
-        """After `check`: the plan."""
-        self.changed: set[str] = set()
-        """After `check`: the services to create or update."""
-        self.replaced: set[str] = set()
-        """After `check`: those of them that get other tasks."""
-        self.left_starting: set[str] = set()
-        """After a failure: the services with data whose new task was still starting at the time limit."""
-        self.submitted: dict[str, ServiceSpec] = {}
-        """The specs that the rollout has sent, as the managers store them. A request may have been lost."""
+        file_reads = (partial(find_file_id, client, file) for file in self.stack.files)
+        with client.read_ahead([self._missing_networks, *file_reads]):
+            networks, files = self._missing_networks(), self._missing_files()
+        self.draft = replace(draft, networks=networks, files=files, file_ids=self._ids)
 
     def _missing_networks(self) -> list[NetworkCreate]:
         names = [*self.stack.external_networks, *(network.name for network in self.stack.networks)]
@@ -105,16 +74,12 @@ class Changes:
         missing = []
         for file in self.stack.files:
             name = file.spec.name
-            known = self._file_id(file)
+            known = find_file_id(self._client, file)
             if not known and file.external:
                 raise self._missing_external_error(file.kind, name)
             self._ids[file.kind, name] = known or f"new-{file.kind}-{name}"
             missing += [] if known else [file]
         return missing
-
-    def _file_id(self, file: File) -> str | None:
-        listed = self._client.get(f"/{file.kind}s", list[SpecView], filters={"name": [file.spec.name]})
-        return next((stored.id for stored in listed if stored.spec["Name"] == file.spec.name), None)
 
     def _missing_external_error(self, kind: str, name: str, options: str = "") -> InvalidArgument:
         if self.stack.is_rollback:
@@ -125,56 +90,30 @@ class Changes:
             f"the external {kind} {name} does not exist: create it with docker {kind} create{options}"
         )
 
-    def changed_specs(self) -> list[ServiceSpec]:
-        return [self.spec(service) for service in self.stack.services if service.spec.name in self.changed]
-
-    def spec(self, service: StackService) -> ServiceSpec:
-        """With the IDs of secrets and configs, and with what the file leaves to the swarm."""
-        wanted = service.spec
-        task, container = wanted.task_template, wanted.task_template.container_spec
-        container = replace(
-            container,
-            secrets=[
-                replace(secret, secret_id=self._ids["secret", secret.secret_name]) for secret in container.secrets
-            ],
-            configs=[
-                replace(config, config_id=self._ids["config", config.config_name]) for config in container.configs
-            ],
-        )
-        spec = replace(wanted, task_template=replace(task, container_spec=container))
-        if (current := self.current.get(wanted.name)) is None:
-            return spec
-        # The swarm applies these labels only to new tasks, and replaces none for them.
-        # A schedule's next run has them anyway.
-        force = service.force or (SCHEDULE not in spec.labels and _labels_change_containers(current.spec, spec))
-        task = replace(spec.task_template, force_update=current.spec.task_template.force_update + force)
-        scaled = spec.mode.replicated is not None and spec.mode.replicated.replicas is None
-        mode = current.spec.mode if scaled and current.spec.mode.replicated is not None else spec.mode
-        return replace(spec, task_template=task, mode=mode)
-
-    def check(self, *, show_values: bool) -> list[str]:
-        """Returns what the manager would refuse."""
+    def check(self, *, show_values: bool) -> tuple[Plan, list[str]]:
+        """Also returns what the manager would refuse."""
         planned = list(self._iter_planned_changes())
         results = self._client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=planned))
         if self._restart_dependents(results):
             return self.check(show_values=show_values)
-        lines, refusals = self.lines, []
+        lines: list[str] = []
+        refusals, changed, replaced = [], set(), set()
         for change, result in zip(planned, results, strict=True):
             what = f"{change.kind.removesuffix('s')} {result.name}"
             self.notes += [f"{result.name}: {warning}" for warning in result.warnings]
             if result.error:
                 refusals.append(f"cannot {change.verb} {what}: {result.error}")
                 continue
-            if change.verb == "update" and result.name in self.priorities:
+            if change.verb == "update" and result.name in self.draft.priorities:
                 continue  # the line about its removal covers this
             before, after = result.before, result.after
-            changed = self._describe_differences(before, after, show_values=show_values) if before and after else []
-            if change.verb == "update" and not changed:
+            details = self._describe_differences(before, after, show_values=show_values) if before and after else []
+            if change.verb == "update" and not details:
                 continue
             if change.kind == "services" and change.verb != "remove":
-                self.changed.add(result.name)
+                changed.add(result.name)
                 if not before or not after or result.effect:
-                    self.replaced.add(result.name)
+                    replaced.add(result.name)
                 refusals += self._without_node(result)
                 refusals += self._misspelled_labels(result)
             lines.append(
@@ -185,14 +124,14 @@ class Changes:
                     else ""
                 )
             )
-            lines += changed
+            lines += details
             if change.kind == "services" and change.verb != "remove":
                 lines += self._format_details(result, show_values=show_values)
                 lines += plantext.describe_opened_ports(before, self._get_service(result.name).spec)
         if self.stack.is_from_file:
-            self.notes += unchanged_jobs(self.stack, self.changed | self._find_failed_jobs())
+            self.notes += unchanged_jobs(self.stack, changed | self._find_failed_jobs(changed))
             self.notes += notes_on_placement(self.stack, self.current)
-        return refusals
+        return replace(self.draft, changed=frozenset(changed), replaced=frozenset(replaced), lines=lines), refusals
 
     def _describe_differences(self, before: ServiceSpec, after: ServiceSpec, *, show_values: bool) -> list[str]:
         service = self._get_service(after.name)
@@ -205,12 +144,12 @@ class Changes:
             describe_file_differences(before, after, show_values=show_values, has_deploy_resources=has_resources)
         )
 
-    def _find_failed_jobs(self) -> set[str]:
+    def _find_failed_jobs(self, changed: set[str]) -> set[str]:
         """Returns the unchanged jobs that the rollout runs again."""
         jobs = {service.spec.name for service in self.stack.services if service.spec.mode.is_job}
         reads = {
             name: partial(self._client.get, f"/services/{self.current[name].id}", ServiceView)
-            for name in sorted((jobs & self.current.keys()) - self.changed)
+            for name in sorted((jobs & self.current.keys()) - changed)
         }
         # The rollout reports a job that has been removed.
         views = read_existing(self._client, reads)
@@ -244,7 +183,7 @@ class Changes:
         """The rollout would fail, after it has changed other services. A service that needs no task now can wait."""
         if not result.no_node:
             return []
-        spec = self.spec(self._get_service(result.name))
+        spec = self.draft.spec(self._get_service(result.name))
         is_idle = spec.mode.global_ is not None or SCHEDULE in spec.labels or not replicas_of(spec, None)
         if is_idle or not self.stack.is_awaited:
             self.notes.append(f"{result.name}: {result.no_node}")
@@ -281,70 +220,29 @@ class Changes:
         return bool(dependents)
 
     def _iter_planned_changes(self) -> Iterator[PlannedChange]:
-        yield from (PlannedChange(verb="remove", kind="services", ref=self.current[name].id) for name in self._removed)
-        for name in self.priorities:
-            body = msgspec.to_builtins(self._with_priorities(self.current[name].spec))
+        yield from (
+            PlannedChange(verb="remove", kind="services", ref=self.current[name].id)
+            for name in self.draft.removed_first
+        )
+        for name in self.draft.priorities:
+            body = msgspec.to_builtins(self.draft.with_priorities(name))
             yield PlannedChange(verb="update", kind="services", ref=self.current[name].id, body=body)
-        for network in self.networks:
+        for network in self.draft.networks:
             yield PlannedChange(verb="create", kind="networks", body=msgspec.to_builtins(network))
-        for file in self.files:
+        for file in self.draft.files:
             ref, body = self._ids[file.kind, file.spec.name], msgspec.to_builtins(file.spec)
             yield PlannedChange(verb="create", kind=f"{file.kind}s", ref=ref, body=body)
         for service in self.stack.services:
-            current, body = self.current.get(service.spec.name), msgspec.to_builtins(self.spec(service))
+            current, body = self.current.get(service.spec.name), msgspec.to_builtins(self.draft.spec(service))
             verb, ref = ("create", "") if current is None else ("update", current.id)
             yield PlannedChange(verb=verb, kind="services", ref=ref, body=body, local_image=service.build)
-        for name in self.removed_last:
+        for name in self.draft.removed_last:
             yield PlannedChange(verb="remove", kind="services", ref=self.current[name].id)
 
-    def prepare(self) -> None:
-        """Everything but the creation and update of services. Removals come last, just before their successors."""
-        for network in self.networks:
-            apply_once(partial(self._create, "network", network), partial(self._network_id, network.name))
-        for file in self.files:
-            created = apply_once(partial(self._create, file.kind, file.spec), partial(self._file_id, file))
-            self._ids[file.kind, file.spec.name] = created
-        for name in self.priorities:
-            self.submitted[name] = self._with_priorities(self.current[name].spec)
-            call_with_retries(partial(self._raise_priorities, name))
-        self.remove(self._removed)
 
-    def _with_priorities(self, spec: ServiceSpec) -> ServiceSpec:
-        return replace(spec, labels=spec.labels | self.priorities[spec.name])
-
-    def _raise_priorities(self, name: str) -> None:
-        """Changes nothing else, so whatever another command has changed since the plan stays."""
-        path = f"/services/{self.current[name].id}"
-        for attempt in range(1, UPDATE_TRIES + 1):
-            view = self._client.get(path, ServiceView)
-            spec = view.spec | {"Labels": view.spec["Labels"] | self.priorities[name]}
-            if spec == view.spec:
-                return
-            try:
-                self._client.request("POST", f"{path}/update", spec, version=view.version.index)
-                return
-            except OutOfSequence:
-                if attempt == UPDATE_TRIES:
-                    raise
-
-    def _create(self, kind: str, spec: object) -> str:
-        created = self._client.post(f"/{kind}s/create", _Created, spec)
-        return created.id or created.network_id
-
-    def _network_id(self, name: str) -> str | None:
-        return next(
-            (network.id for network in self._client.get("/networks", list[Network]) if network.name == name), None
-        )
-
-    def remove(self, names: Sequence[str]) -> None:
-        for name in names:
-            with contextlib.suppress(NotFound):
-                call_with_retries(partial(self._client.request, "DELETE", f"/services/{self.current[name].id}"))
-
-
-class _Created(msgspec.Struct):
-    id: str = msgspec.field(name="ID", default="")
-    network_id: str = msgspec.field(name="Id", default="")
+def find_file_id(client: Client, file: File) -> str | None:
+    listed = client.get(f"/{file.kind}s", list[SpecView], filters={"name": [file.spec.name]})
+    return next((stored.id for stored in listed if stored.spec["Name"] == file.spec.name), None)
 
 
 def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec]) -> None:
@@ -367,27 +265,6 @@ def _replaces_tasks(before: ServiceSpec, after: ServiceSpec) -> bool:
     """Whether the tasks are replaced. A change of the placement alone replaces only those that it excludes."""
     old, new = (replace(normal_task(spec.task_template), placement=None) for spec in (before, after))
     return old != new
-
-
-def _labels_change_containers(before: ServiceSpec, after: ServiceSpec) -> bool:
-    """Whether the containers of `after` would be different with the labels of `before`."""
-    if runoptions.options_in(before.labels) != runoptions.options_in(after.labels):
-        return True
-    if before.labels.get(PORT_CHECK) != after.labels.get(PORT_CHECK) == "false":  # a task may be waiting for its port
-        return True
-    old, new = publishing.values_by_port(before.labels), publishing.values_by_port(after.labels)
-    common_ports = set(before.host_ports) & set(after.host_ports)
-    if any(old.get(port.published_port) != new.get(port.published_port) for port in common_ports):
-        return True
-    container = after.task_template.container_spec
-    try:
-        expanded = [
-            templates.expand_container(container, templates.make_context(labels=spec.labels))
-            for spec in (before, after)
-        ]
-    except InvalidArgument:  # the manager refuses it
-        return False
-    return expanded[0] != expanded[1]
 
 
 def _is_network_different(wanted: NetworkCreate, existing: Network) -> bool:

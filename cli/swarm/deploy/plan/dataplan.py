@@ -96,7 +96,7 @@ def find_heirs(data: DataPlan, stack: Stack) -> dict[str, list[StackService]]:
 
 
 def find_givers(data: DataPlan, stack: Stack, taker: str) -> dict[str, set[str]]:
-    """As `Changes.givers`, for one service."""
+    """As `Plan.givers`, for one service."""
     staying = {service.spec.name for service in stack.services}
     givers: dict[str, set[str]] = {}
     for handover in data.handovers:

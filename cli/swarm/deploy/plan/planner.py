@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import argparse
 from collections.abc import Collection, Mapping, Sequence
+
+from msgspec.structs import replace
 
 from api.client.client import Client
 from api.rules.hints import describe_accepted
@@ -12,16 +13,17 @@ from api.types.labels import CANARY
 from api.types.stacks import Result
 from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.swarm_views import TaskView
-from api.types.volumelocations import Location
 from api.types.volumeviews import Images
 from cli import output
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
 from cli.swarm.deploy.notes import digest_note, group_notes
+from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.origin import describe_lost_commits
 from cli.swarm.deploy.plan import copycommands, dataplan, plantext, replacement, safeguards, sharedhosts, withdrawals
-from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.plan.changes import Comparison
+from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.revert import Present, Revert
 from cli.swarm.deploy.plan.withdrawals import BACKED_UP, Withdrawal
 from cli.swarm.deploy.refusals import refusal
@@ -32,10 +34,10 @@ from cli.swarm.deploy.translate import images
 class Planner:
     """Plans the changes of one stack, and collects the warnings that are printed with the plan."""
 
-    def __init__(self, client: Client, name: str, args: argparse.Namespace) -> None:
+    def __init__(self, client: Client, name: str, options: Options) -> None:
         self._client = client
         self._name = name
-        self._args = args
+        self._options = options
         self.rollback_to = 0
         """The revision to which it returns."""
         self.declared_in = 0
@@ -66,8 +68,6 @@ class Planner:
         """Those that the deployment of a file removes or loosens."""
         self.lost_outbound: list[str] = []
         """The services on internal networks whose tasks lose the outbound access that a port or route has given."""
-        self.locations: list[Location] = []
-        """Those to which the services of the last plan refer."""
         self.successions: dict[str, replacement.Succession] = {}
         """By name, the services that the last plan removes to make way for others."""
 
@@ -80,7 +80,7 @@ class Planner:
         *,
         orphans: Sequence[str] = (),
         is_restore: bool = False,
-    ) -> Changes:
+    ) -> Plan:
         """Places the services, and prints the plan. Raises ShoalError if any part of it cannot be carried out.
 
         `removed`: the services that may be removed before the rollout. `orphans`: the present services that are not in
@@ -93,42 +93,43 @@ class Planner:
             heirs = dataplan.find_heirs(data, stack)
             first, last = self._order_removals(stack, current, heirs, removed, removed_last, is_restore=is_restore)
             self._refuse_data(data, stack, dataplan.order_handovers(data, stack, current))
-            changes, refusals = self._checked_changes(stack, current, first, last)
+            changes, refusals, notes = self._checked_changes(stack, current, first, last)
             if refusals:
                 early = replacement.refused_together(stack, current, [name for name in last if name in removed])
                 if early:
                     self.successions |= early
                     last = [name for name in last if name not in early]
-                    changes, refusals = self._checked_changes(stack, current, [*first, *early], last)
-            if changes.lines:
-                changes.lines += dict.fromkeys(line for service in stack.services for line in service.plan_lines)
-                changes.lines += plantext.merge_node_lines(data.lines)
-            for service in stack.services:
-                changes.taken_over[service.spec.name] = set(data.gained.get(service.spec.name, ()))
-                changes.givers[service.spec.name] = dataplan.find_givers(data, stack, service.spec.name)
+                    changes, refusals, notes = self._checked_changes(stack, current, [*first, *early], last)
+            lines = list(changes.lines)
+            if lines:
+                lines += dict.fromkeys(line for service in stack.services for line in service.plan_lines)
+                lines += plantext.merge_node_lines(data.lines)
             if not is_restore:
                 present = {name: service.spec for name, service in current.items()}
                 self.withdrawals = withdrawals.find(present, changes.changed_specs(), changes.removed_names)
                 if stack.is_from_file:
                     self.removed_safeguards = self._list_removed_safeguards(present, changes)
                 self._note_other_stacks(changes)
-                changes.lines += [withdrawal.plan_line for withdrawal in self.withdrawals]
-                if not changes.lines:
+                lines += [withdrawal.plan_line for withdrawal in self.withdrawals]
+                if not lines:
                     self.lost_commits, self.newer_commits = [], []
-                changes.lines += describe_lost_commits(self.lost_commits) or self.newer_commits
+                lines += describe_lost_commits(self.lost_commits) or self.newer_commits
                 self._require_successor_images(current)
                 self._note_outages(stack, current, changes.changed, set(orphans) - set(changes.removed_names))
                 self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))
-            self.standing_notes += changes.notes
+            self.standing_notes += notes
         finally:
             self._collect_warnings()
-        for line in changes.lines:
+        for line in lines:
             output.print_line(line)
         if refusals:
             raise refusal("", refusals)
-        return changes
+        names = [service.spec.name for service in stack.services]
+        taken_over = {name: set(data.gained.get(name, ())) for name in names}
+        givers = {name: dataplan.find_givers(data, stack, name) for name in names}
+        return replace(changes, lines=lines, taken_over=taken_over, givers=givers, locations=data.locations)
 
-    def _list_removed_safeguards(self, present: Mapping[str, ServiceSpec], changes: Changes) -> list[str]:
+    def _list_removed_safeguards(self, present: Mapping[str, ServiceSpec], changes: Plan) -> list[str]:
         """A service that `--prune` removes needs no second consent, and other passwords are still a protection."""
         planned = {name: spec for name, spec in present.items() if name not in changes.removed_names}
         planned |= {spec.name: spec for spec in changes.changed_specs()}
@@ -136,7 +137,7 @@ class Planner:
         unscheduled = [gone.subject for gone in self.withdrawals if gone.what == BACKED_UP and gone.service in planned]
         return clauses + [f"the backup schedule of {name}" for name in unscheduled]
 
-    def _note_other_stacks(self, changes: Changes) -> None:
+    def _note_other_stacks(self, changes: Plan) -> None:
         """Says which of them serve a host name that this one gives up, takes over or redirects to."""
         changed = changes.changed_specs()
         if not sharedhosts.may_be_shared(self.withdrawals, changed):
@@ -167,16 +168,15 @@ class Planner:
             removed=removed,
             rollback_to=self.rollback_to or self.declared_in,
             is_restore=is_restore,
-            allow_empty=self._args.allow_empty_volumes,
-            allow_empty_volumes=self._args.empty_volumes,
+            allow_empty=self._options.allow_empty_volumes,
+            allow_empty_volumes=self._options.empty_volumes,
         )
         data = dataplan.request_plan(self._client, stack.name, self.data_request)
-        if self._args.return_to_data:
-            self.data_request = dataplan.with_returns(self.data_request, data, self._args.return_to_data)
+        if self._options.return_to_data:
+            self.data_request = dataplan.with_returns(self.data_request, data, self._options.return_to_data)
             data = dataplan.request_plan(self._client, stack.name, self.data_request)
         self.data_request.allow_empty_volumes = [*self.data_request.allow_empty_volumes, *data.harmless]
         dataplan.apply_placements(data, stack)
-        self.locations = data.locations
         self.notes += [text for text in data.warnings if text not in data.standing]
         self.standing_notes += data.standing
         return data
@@ -203,21 +203,21 @@ class Planner:
             )
             is_replaced = bool(replacement.services_on_routes_of(spec, stack))
             # With --detach, nobody is left to remove it later.
-            if is_unused or not replacement.keeps_serving(spec, stack) or is_restore or self._args.detach:
+            if is_unused or not replacement.keeps_serving(spec, stack) or is_restore or self._options.detach:
                 first.add(name)
-            if self._args.detach and is_replaced and not is_unused and name not in self.successions:
+            if self._options.detach and is_replaced and not is_unused and name not in self.successions:
                 self.notes.append(f"{name}: is removed at once because of --detach. Expect an outage")
         return [name for name in names if name in first], [name for name in names if name not in first]
 
     def _checked_changes(
         self, stack: Stack, current: Mapping[str, Deployed], first: Sequence[str], last: Sequence[str]
-    ) -> tuple[Changes, list[str]]:
-        """Also returns what the managers would refuse."""
-        changes = Changes(self._client, stack, current, first, last)
-        for name in last:
-            if labels := replacement.outranking_labels(current[name].spec, stack, current):
-                changes.priorities[name] = labels
-        return changes, changes.check(show_values=self._args.show_values)
+    ) -> tuple[Plan, list[str], list[str]]:
+        """Also returns what the managers would refuse, and warnings."""
+        labels = {name: replacement.outranking_labels(current[name].spec, stack, current) for name in last}
+        priorities = {name: labels[name] for name in last if labels[name]}
+        draft = Plan(stack=stack, current=current, removed_first=first, removed_last=last, priorities=priorities)
+        comparison = Comparison(self._client, draft)
+        return *comparison.check(show_values=self._options.show_values), comparison.notes
 
     def _note_outages(
         self, stack: Stack, current: Mapping[str, Deployed], changed: Collection[str], staying: Collection[str]
@@ -254,7 +254,7 @@ class Planner:
         if by_code[RefusalCode.NO_NODE]:
             raise refusal("", [refusal.text for refusal in by_code[RefusalCode.NO_NODE]])
         risks = [f"{service.spec.name}: {text}" for service in stack.services for text in service.risks]
-        if self._args.allow_empty_volumes:
+        if self._options.allow_empty_volumes:
             self.notes += [describe_accepted(risk) for risk in risks]
         elif risks or data.refusals:
             advice = dataplan.format_advice(data.refusals, has_other_risks=bool(risks))
@@ -271,7 +271,7 @@ class Planner:
         *,
         is_restore: bool = False,
         new_files: Sequence[File] = (),
-    ) -> Changes:
+    ) -> Plan:
         """Plans the return to earlier specs of the whole stack.
 
         `scaled`: see `revert.Present`. `exempt`: the services that keep their present specs. `new_files`: the
@@ -312,7 +312,7 @@ class Planner:
         self.lost_safeguards = list(dict.fromkeys(lost))
         return changes
 
-    def _plan_revert(self, revert: Revert, current: Mapping[str, Deployed], *, is_restore: bool) -> Changes:
+    def _plan_revert(self, revert: Revert, current: Mapping[str, Deployed], *, is_restore: bool) -> Plan:
         self._require_builds(revert.new_builds)
         return self.plan(revert.stack, current, revert.removed_first, revert.removed_last, is_restore=is_restore)
 

@@ -11,9 +11,9 @@ from typing import Final
 import msgspec
 
 from api.rules import httplabels
+from api.rules.rollout.addresses import Address, name_port
 from api.types.labels import BACKUP
 from api.types.swarm import ServiceSpec
-from cli.swarm.deploy.apply.verdict import Address, name_port
 from cli.swarm.deploy.model import written_sources_by_path
 
 SERVED: Final = "served"
@@ -22,7 +22,7 @@ BACKED_UP: Final = "backed up"
 
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
     subject: str
-    """A host name, perhaps with a path; a port as `verdict.name_port` has it; or a service that loses its backups."""
+    """A host name, perhaps with a path; a port as `name_port` has it; or a service that loses its backups."""
     service: str
     what: str
     """Completes "is no longer"."""

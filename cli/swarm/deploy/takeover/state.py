@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import partial
 
 from msgspec.structs import replace
@@ -19,14 +18,17 @@ from api.types.takeover import Takeover
 from base.clock import parse_time
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.retry import call_with_retries
-from cli.swarm.deploy.apply.progress import read_state
-from cli.swarm.deploy.apply.watch import Watch, job_iteration_of
+from cli.swarm.deploy.apply.rollout import Rollout
+from cli.swarm.deploy.apply.submit import Submitter, Watch
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import StackService, written_sources_by_path
-from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.options import Options
+from cli.swarm.deploy.plan.changes import Comparison
+from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.replacement import Succession
 from cli.swarm.deploy.plan.revert import has_same_tasks
 from cli.swarm.deploy.plan.specstack import build_stack
+from cli.swarm.deploy.progress import job_iteration_of, read_state
 from cli.swarm.deploy.swarm import Deployed, services_of
 from cli.swarm.deploy.takeover.extent import find_extent
 
@@ -65,7 +67,20 @@ class AbandonedDeployment:
         pending = self._order.pending
         return StackHistory(present=specs, promoted=pending.promoted, before_interruption=pending.before)
 
-    def to_changes(self) -> Changes:
+    def to_rollout(self, confirm: Callable[[], None], options: Options, names: Collection[str] = ()) -> Rollout:
+        """Returns the rollout as far as it has come. It sends nothing, and follows the services with these names."""
+        plan = self._rebuild_plan()
+        rollout = Rollout(self._client, Submitter(self._client, plan, confirm, options))
+        rollout.waiting, rollout.removed = [], set(self.extent.removed)
+        rollout.watches = {name: self._watch(name, plan) for name in sorted(names) if name in self._present}
+        for name in self.extent.sent & self._present.keys():
+            spec, planned = self._services[name].spec, self._planned_or_present(name).mode
+            # With the planned count, a restoration sees whether the service was scaled since.
+            has_count = planned.replicated is not None and planned.replicated.replicas is not None
+            rollout.submitted[name] = replace(spec, mode=planned) if has_count else spec
+        return rollout
+
+    def _rebuild_plan(self) -> Plan:
         extent, specs = self.extent, list(self._present.values())
         current = {name: self._services[name] for name in self._present}
         for name in extent.sent | extent.removed:
@@ -76,19 +91,20 @@ class AbandonedDeployment:
         stack = replace(
             build_stack(self._order.stack, specs, specs), is_patch=bool(self.revision.origin.changed_values)
         )
-        changes = Changes(self._client, stack, current, sorted(extent.removed))
-        changes.changed = extent.sent | (extent.unsent & self._planned.keys())
-        changes.replaced = {name for name in extent.sent if self._has_other_tasks(name)}
-        for name in extent.sent & self._present.keys():
-            spec, planned = self._services[name].spec, self._planned_or_present(name).mode
-            # With the planned count, a restoration sees whether the service was scaled since.
-            has_count = planned.replicated is not None and planned.replicated.replicas is not None
-            changes.submitted[name] = replace(spec, mode=planned) if has_count else spec
+        taken_over = {}
         for removed, names in extent.successors.items():
             given_up = set(written_sources_by_path(self._before[removed]).values())
             for name in names:
-                changes.taken_over[name] = given_up & set(written_sources_by_path(self._planned[name]).values())
-        return changes
+                taken_over[name] = given_up & set(written_sources_by_path(self._planned[name]).values())
+        draft = Plan(
+            stack=stack,
+            current=current,
+            removed_first=sorted(extent.removed),
+            taken_over=taken_over,
+            changed=frozenset(extent.sent | (extent.unsent & self._planned.keys())),
+            replaced=frozenset(filter(self._has_other_tasks, extent.sent)),
+        )
+        return Comparison(self._client, draft).draft
 
     def _planned_or_present(self, name: str) -> ServiceSpec:
         return self._planned.get(name) or self._present[name]
@@ -119,17 +135,14 @@ class AbandonedDeployment:
     def list_updating(self) -> set[str]:
         return {name for name in self._present if self._services[name].update_state == "updating"}
 
-    def list_watches(self, changes: Changes, names: Collection[str]) -> dict[str, Watch]:
-        return {name: self._watch(name, changes) for name in sorted(names) if name in self._present}
-
-    def _watch(self, name: str, changes: Changes) -> Watch:
+    def _watch(self, name: str, plan: Plan) -> Watch:
         service, since = self._services[name], self._order.pending.since
         view = call_with_retries(lambda: self._client.get(service_path(service.id), ServiceView))
         report, tasks = call_with_retries(partial(read_state, self._client, service.id))
-        sent, is_new = name in self.extent.sent, name not in changes.current
-        baseline = take_baseline(report, replaces_tasks=name in changes.replaced, awaits_members=False)
+        sent, is_new = name in self.extent.sent, name not in plan.current
+        baseline = take_baseline(report, replaces_tasks=name in plan.replaced, awaits_members=False)
         baseline = replace(baseline, exists=not is_new, missing_slots=self._order.pending.missing_slots.get(name, []))
-        is_scaled = not is_new and changes.current[name].spec.mode != service.spec.mode
+        is_scaled = not is_new and plan.current[name].spec.mode != service.spec.mode
         is_awaited = not baseline.keeps_tasks or is_scaled
         new_tasks = [task for task in tasks if parse_time(task.created_at) >= since]
         # After a rollback, only the tasks still show the version that has failed.
@@ -146,8 +159,6 @@ class AbandonedDeployment:
             change=change,
             planned=service.spec,
             sent=sent,
-            submitted_at=time.monotonic(),
-            is_new=is_new,
             has_listened=name in self._order.pending.listening,
             is_awaited=is_awaited,
         )

@@ -2,31 +2,29 @@
 
 from __future__ import annotations
 
-import argparse
-import sys
-from collections.abc import Collection
+import contextlib
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.client.client import Client
 from api.client.target import Target
-from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable
+from api.errors import ShoalError, Unavailable
+from api.rules.rollout.reasons import Line
+from api.rules.rollout.state import Fail, Stage, Terms, Verdict
 from api.types.stacks import Failure, Result, ResultBody
 from api.types.takeover import Restoration, Takeover
 from cli import output
-from cli.parser import Parser
-from cli.progress import Progress
-from cli.swarm.deploy import options
-from cli.swarm.deploy.apply import addresses, leftstate
-from cli.swarm.deploy.apply.crashes import CrashWatch
-from cli.swarm.deploy.apply.failures import SiteBroken, TaskCrashed
-from cli.swarm.deploy.apply.livecheck import LiveCheck
-from cli.swarm.deploy.apply.rollout import Rollout
-from cli.swarm.deploy.apply.sitecheck import SiteCheck
+from cli.swarm.deploy.apply.driver import Driver
+from cli.swarm.deploy.apply.explain import explain
+from cli.swarm.deploy.apply.failure import Explained, describe_failed_restoration, from_record, to_record
+from cli.swarm.deploy.apply.probes import Prober
+from cli.swarm.deploy.apply.terms import Evidence, Scope
 from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.lock import Lock
-from cli.swarm.deploy.plan import dataplan
-from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.takeover.state import AbandonedDeployment
 from cli.swarm.deploy.values.restore import restore_stored_by
 
@@ -55,7 +53,12 @@ class _Verdict:
         self._order = order
         self._lock = lock
         self._pending = order.pending
-        self._deployment = Deployment(client, order.stack, lock, _recorded_arguments(order))
+        self._options = Options(
+            timeout=order.pending.options.timeout_s,
+            allow_broken_addresses=order.pending.allows_closed_ports,
+            ignore_majority=order.pending.ignores_majority,
+        )
+        self._deployment = Deployment(client, order.stack, lock, self._options)
 
     def give(self) -> None:
         state = AbandonedDeployment(self._client, self._order)
@@ -64,20 +67,22 @@ class _Verdict:
             return
         if self._leave_to_user(state):
             return
-        changes = state.to_changes()
-        crashes = CrashWatch(self._client, changes, self._pending.restorable)
-        live = LiveCheck(changes, crashes, self._check_site(state, changes), self._pending.options.timeout_s)
-        try:
-            self._await_verdict(state, changes, live)
-        except Unavailable:
-            raise
-        except ShoalError as error:
-            failure = live.complete_verdict(error, atomic=self._pending.options.atomic)
-            state = AbandonedDeployment(self._client, self._order)
-            if not self._leave_to_user(state):
-                self._restore(state, failure, leftstate.to_restoration(failure, changes))
+        names = state.extent.sent | (set(self._pending.selected) - state.extent.unsent)
+        driver = self._follow(state, names, self._options.timeout - self._order.age_s)
+        verdict = self._run(driver, state)
+        # The managers may have rolled services back until now.
+        state = AbandonedDeployment(self._client, self._order)
+        if self._leave_to_user(state):
+            return
+        if isinstance(verdict, Fail):
+            self._restore(state, driver, verdict, self._deployment.explain_failure(driver, verdict))
+        elif state.extent.unsent:  # the user may have cancelled on purpose, so they are neither sent nor a failure
+            self._record_interruption(
+                state, "the leader deploys no further service, and the site may not work without the remaining ones"
+            )
         else:
-            self._record_working(AbandonedDeployment(self._client, self._order), changes)
+            with contextlib.suppress(Explained):  # the revision says that it is live but broken
+                self._deployment.record_live(driver, verdict)
 
     def _leave_to_user(self, state: AbandonedDeployment) -> bool:
         """Whoever has changed a service since is at work on the stack, and the verdict would be about their change."""
@@ -88,97 +93,64 @@ class _Verdict:
         return bool(names)
 
     def _record_interruption(self, state: AbandonedDeployment, reason: str) -> None:
-        failure = Failure(reason=[reason], not_deployed=sorted(state.extent.unsent))
+        failure = to_record([Line(reason)], sorted(state.extent.unsent))
         self._lock.finish(ResultBody(result=Result.INTERRUPTED, failure=failure))
 
-    def _await_verdict(self, state: AbandonedDeployment, changes: Changes, live: LiveCheck) -> None:
-        """Raises as the client's own waits."""
+    def _follow(self, state: AbandonedDeployment, names: Collection[str], remaining_s: float) -> Driver:
+        revision, rollout = state.revision, state.to_rollout(self._lock.confirm, self._options, names)
+        evidence = Evidence(worked=revision.worked, statuses=revision.statuses)
+        sent = replace(rollout.plan, changed=frozenset(state.extent.sent))
+        terms = Scope(sent, self._pending.restorable).list_terms(
+            self._options.timeout,
+            None if self._options.allow_broken_addresses else evidence,
+            is_atomic=self._pending.options.atomic,
+        )
+        driver = Driver(self._client, rollout, terms, Prober(self._client, self._order.stack, revision.http_ports))
+        monitor_s = max((terms.services[name].monitor_s for name in rollout.watches), default=0)
+        driver.state.deadline = driver.state.began_at + max(remaining_s, monitor_s + WATCH_MIN_S)
+        return driver
+
+    def _run(self, driver: Driver, state: AbandonedDeployment) -> Verdict:
+        """Raises Unavailable, because then nothing is known against the new version."""
         for removed, successors in state.extent.successors.items():
             if state.extent.unsent.issuperset(successors):
-                raise InvalidArgument(
-                    f"the deployment of {self._order.stack} was interrupted: it has removed {removed}, and has not "
-                    f"deployed {', '.join(successors)}"
+                line = Line(
+                    f"it was interrupted: it has removed {removed}, and has not deployed {', '.join(successors)}"
                 )
-        timeout_s = self._pending.options.timeout_s
-        names = state.extent.sent | (set(self._pending.selected) - state.extent.unsent)
-        self._follow(state, changes, names, round(timeout_s - self._order.age_s), live)
-        live.await_addresses()
-
-    def _follow(
-        self,
-        state: AbandonedDeployment,
-        changes: Changes,
-        names: Collection[str],
-        timeout_s: int,
-        live: LiveCheck | None = None,
-    ) -> None:
-        watches = state.list_watches(changes, names)
-        monitor_s = max((watch.monitor_s for watch in watches.values()), default=0)
-        timeout_s = max(timeout_s, round(monitor_s) + WATCH_MIN_S)
-        with Progress(sys.stdout) as display:
-            rollout = Rollout(self._client, changes, display, self._lock.confirm, send_logins=False, live=live)
-            rollout.follow(watches, timeout_s, atomic=self._pending.options.atomic)
-
-    def _check_site(self, state: AbandonedDeployment, changes: Changes) -> SiteCheck:
-        site = SiteCheck(self._client, changes, [], self._pending.restorable)
-        site.expect(state.revision, self._pending.listening)
-        return site
-
-    def _record_working(self, state: AbandonedDeployment, changes: Changes) -> None:
-        """The user may have cancelled on purpose, so the remaining services are neither sent nor a failure."""
-        if self._leave_to_user(state):
-            return
-        if state.extent.unsent:
-            self._record_interruption(
-                state, "the leader deploys no further service, and the site may not work without the remaining ones"
-            )
-            return
-        rows = addresses.report(self._client, changes.stack, changes.changed, allows_refusals=True).rows
-        self._lock.finish(ResultBody(result=Result.SUCCEEDED, addresses=addresses.by_subject(rows)))
+                return driver.run(driver.observe_error(Explained([line])))
+        verdict = driver.run()
+        if isinstance(driver.error, Unavailable):
+            raise driver.error
+        return verdict
 
     def _continue_restoration(self, state: AbandonedDeployment, known: Restoration) -> None:
         """A service whose restoration was sent has its earlier spec again, but its tasks may not have that yet."""
-        error = _recorded_error(state, known)
-        try:
-            if others := ", ".join(sorted(state.extent.changed_by_others - state.list_restored())):
-                raise Conflict(f"another command has changed {others}")
-            returning = state.list_updating() & (state.extent.unsent | state.extent.changed_by_others)
-            self._follow(state, state.to_changes(), returning, self._pending.options.timeout_s)
-        except Unavailable:
-            raise
-        except ShoalError as again:
-            message = f"{error.message}\nfailed to restore {self._order.stack}: {again.message}"
-            failure = leftstate.to_failure(message, state.to_changes())
+        cause, obstacles = from_record(state.revision.failure or Failure()), []
+        if others := ", ".join(sorted(state.extent.changed_by_others - state.list_restored())):
+            obstacles = [Line(f"another command has changed {others}")]
+        elif returning := state.list_updating() & (state.extent.unsent | state.extent.changed_by_others):
+            driver = self._follow(state, returning, self._options.timeout)
+            driver.state.terms = Terms(services=driver.state.terms.services, timeout_s=self._options.timeout)
+            if isinstance(verdict := driver.run(), Fail):
+                obstacles = explain(self._client, driver, verdict.reasons)
+            if isinstance(driver.error, Unavailable):
+                raise driver.error
+        if obstacles:
+            lines = [*cause, *describe_failed_restoration(self._order.stack, obstacles)]
+            failure = to_record(lines, sorted(state.extent.unsent))
             self._lock.finish(ResultBody(result=Result.FAILED, addresses=state.revision.addresses, failure=failure))
-        else:
-            self._restore(AbandonedDeployment(self._client, self._order), error, known)
+            return
+        state = AbandonedDeployment(self._client, self._order)
+        driver = self._follow(state, (), self._options.timeout)
+        driver.state.stage = Stage.RESTORATION
+        self._restore(state, driver, Fail(reasons=(), restoration=known, addresses=state.revision.addresses), cause)
 
-    def _restore(self, state: AbandonedDeployment, error: ShoalError, known: Restoration) -> None:
-        """`state` is read after the failure, because the managers may have rolled services back until then."""
-        failed = state.to_changes()
-        failed.left_starting, failed.serving = set(known.left_starting), set(known.serving)
-        failed.ready = set(known.ready)
+    def _restore(self, state: AbandonedDeployment, driver: Driver, failure: Fail, cause: Sequence[Line]) -> None:
+        seen, watches = driver.rollout.seen, driver.rollout.watches
+        driver.rollout = state.to_rollout(self._lock.confirm, self._options)
+        driver.rollout.seen, driver.rollout.watches = seen, watches
         self._deployment.planner.successions = state.list_successions()
         if state.revision.origin.changed_values:
-            self._deployment.restore_values = partial(restore_stored_by, self._client, self._lock, state.revision)
-        site, atomic = self._check_site(state, failed), self._pending.options.atomic
-        self._deployment.restore_after_failure(error, failed, state.history_before(), site, atomic=atomic)
-
-
-def _recorded_arguments(order: Takeover) -> argparse.Namespace:
-    parser = Parser("deploy", "", [])
-    options.add_arguments(parser)
-    args = dataplan.parse(parser, [])
-    args.timeout = order.pending.options.timeout_s
-    args.allow_broken_addresses = order.pending.allows_closed_ports
-    args.ignore_majority = order.pending.ignores_majority
-    return args
-
-
-def _recorded_error(state: AbandonedDeployment, restoration: Restoration) -> ShoalError:
-    message = leftstate.to_message(state.revision.failure or Failure())
-    if restoration.returning is None:
-        return InvalidArgument(message)
-    if not state.revision.addresses:
-        return TaskCrashed(message, set(restoration.returning), {})
-    return SiteBroken(message, set(restoration.returning), state.revision.addresses)
+            arguments = self._client, self._lock, self._order.stack, state.revision
+            self._deployment.restore_values = partial(restore_stored_by, *arguments)
+        self._deployment.restore(driver, failure, cause, state.history_before())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -16,6 +15,7 @@ from api.types.swarm import ServiceSpec
 from api.types.values import Field, ServiceUses
 from cli.swarm.common.compose import OVERRIDE_NAMES, Project
 from cli.swarm.deploy.model import Stack, StackService, Workstation, service_name
+from cli.swarm.deploy.options import FileOptions
 from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.values import copies, legacy, renames, returns, templates, trust
@@ -35,7 +35,7 @@ class Reader:
         environment: Mapping[str, str],
         stored: Stored,
         history: StackHistory,
-        args: argparse.Namespace,
+        args: FileOptions,
     ) -> None:
         """Raises InvalidArgument."""
         if args.env_file:
@@ -144,7 +144,7 @@ class Reader:
             if path.is_file():
                 self.notes.append(f"{path}: is outside the project, so its values come from this machine")
 
-    def _note_flags(self, args: argparse.Namespace) -> None:
+    def _note_flags(self, args: FileOptions) -> None:
         layout = self.stored.layout
         if [self.checkout.name_of(file) for file in self.checkout.files] != layout.files:
             self.notes.append(f"-f replaces the recorded Compose files for this deployment: {', '.join(layout.files)}")
@@ -240,7 +240,7 @@ def _is_own_choice(project: Project, stored: Stored, history: StackHistory) -> b
 
 
 def require_confirmed_layout(
-    stack: str, environment: Mapping[str, str], stored: Stored, history: StackHistory, args: argparse.Namespace
+    stack: str, environment: Mapping[str, str], stored: Stored, history: StackHistory, args: FileOptions
 ) -> None:
     """Raises InvalidArgument."""
     if not stored.is_foreign(stored.layout.certificate):

@@ -9,7 +9,6 @@ from a certificate's value, or that any client has read one of its own files bec
 
 from __future__ import annotations
 
-import argparse
 import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -22,6 +21,7 @@ from api.types.labels import MAINTENANCE
 from api.types.swarm import ServiceSpec
 from api.types.values import ALL_NAMES, Field, ServiceUses, Use, Value
 from cli.swarm.deploy.model import IMAGE, STACK, Stack
+from cli.swarm.deploy.options import FileOptions
 from cli.swarm.deploy.values.checkout import TRACKED_ENV_FILE, TRACKED_VARIABLES
 from cli.swarm.deploy.values.fields import has_same_content, read_fields
 from cli.swarm.deploy.values.references import NAME, Place, Reference
@@ -60,7 +60,7 @@ _WITHOUT_LOCAL_FILES: Final[tuple[Place, ...]] = (
 """Beside the harmless ones. Any other key counts as a path, so that a new key of Compose opens no gap."""
 
 
-def list_unconfirmed_flags(stored: Stored, args: argparse.Namespace, *, has_own_files: bool) -> list[str]:
+def list_unconfirmed_flags(stored: Stored, args: FileOptions, *, has_own_files: bool) -> list[str]:
     """Returns the flags for the recorded files and profiles that another client's certificate has chosen, unless the
     command names them itself. They could add privileges, or have an import store any local file.
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import io
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
@@ -15,14 +14,21 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.client.target import Target
 from api.errors import InvalidArgument, Unavailable
+from api.rules.rollout.state import Fail
 from api.server.app import App
 from api.server.routers import overview, plan, secret, service, task
 from api.types.secret import DependencySpec
 from api.types.swarm import ReplicatedJob, ReplicatedService, ServiceMode, ServiceSpec, UpdateConfig
-from cli.progress import Progress
+from cli.swarm.deploy.apply.driver import Driver
+from cli.swarm.deploy.apply.explain import explain
+from cli.swarm.deploy.apply.failure import Explained
 from cli.swarm.deploy.apply.rollout import Rollout
+from cli.swarm.deploy.apply.submit import Submitter
+from cli.swarm.deploy.apply.terms import Scope
 from cli.swarm.deploy.model import STACK, File, Stack, StackService
-from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.options import Options
+from cli.swarm.deploy.plan.changes import Comparison
+from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.swarm import services_of
 from tests.unit.manager.client import NoLocalImages, NoLocalNetworks
 from tests.unit.manager.swarm import Swarm, service_spec
@@ -70,14 +76,16 @@ def spec_of(name: str, version: str, replicas: int | None = None, **labels: str)
 def deploy(client: Client, *specs: ServiceSpec, files=(), after_plan: Callable[[], None] = lambda: None, wait_s=20):
     """Each service waits for those before it."""
     services = [StackService(spec=spec, after=[s.name for s in specs[:index]]) for index, spec in enumerate(specs)]
-    changes = Changes(client, Stack(name="s", services=services, files=list(files)), services_of(client, "s"), [])
-    assert changes.check(show_values=True) == []
+    draft = Plan(stack=Stack(name="s", services=services, files=list(files)), current=services_of(client, "s"))
+    plan, refusals = Comparison(client, draft).check(show_values=True)
+    assert refusals == []
     after_plan()
-    changes.prepare()
-    Rollout(client, changes, Progress(io.StringIO()), lambda: None, send_logins=False).run(
-        wait_s or 60, detach=wait_s is None
-    )
-    return "\n".join(changes.lines)
+    rollout = Rollout(client, Submitter(client, plan, lambda: None, Options()))
+    driver = Driver(client, rollout, Scope(plan).list_terms(wait_s or 60, None))
+    verdict = driver.start(detaches=wait_s is None)
+    if isinstance(verdict, Fail):
+        raise Explained(explain(client, driver, verdict.reasons))
+    return "\n".join(plan.lines)
 
 
 def change(target: Target, name: str, **fields: Any) -> None:
@@ -192,7 +200,7 @@ async def test_only_a_new_misspelled_label_is_refused(tmp_path: Path) -> None:
     def refusals(*specs, **options):
         stack = Stack(name="s", services=[StackService(spec=spec, after=[]) for spec in specs], **options)
         with Direct(target) as client:
-            return Changes(client, stack, services_of(client, "s"), []).check(show_values=False)
+            return Comparison(client, Plan(stack=stack, current=services_of(client, "s"))).check(show_values=False)[1]
 
     def run():
         (refusal,) = refusals(spec_of("s_db", "one", **typo))

@@ -9,7 +9,7 @@ import pytest
 from api.errors import InvalidArgument
 from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.readiness import Listener, NodeListeners, UrlResponse
-from cli.swarm.deploy.apply import addresses
+from cli.swarm.deploy.apply import summary
 from cli.swarm.deploy.checks import unset, usedports
 from cli.swarm.deploy.swarm import Deployed
 from tests.unit.cli.deploy.test_translation import spec_of, stack_of
@@ -127,6 +127,5 @@ def test_the_displayed_state_of_a_url(status, state, error, text):
     counts = {"port": 80, "requests": 0, "errors": 0}
     route = RouteReport(service="a", urls=[], tls="", certificates=certificates, unavailable="no task runs", **counts)
     assert (
-        addresses.describe_response(UrlResponse(url="https://shop.test", host="shop.test", status=status), route)
-        == text
+        summary.describe_response(UrlResponse(url="https://shop.test", host="shop.test", status=status), route) == text
     )

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from api.rules import publishing
+from api.rules.rollout.addresses import Address
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import (
     ContainerSpec,
@@ -16,7 +17,6 @@ from api.types.swarm import (
     TaskSpec,
 )
 from cli.swarm.deploy import questions
-from cli.swarm.deploy.apply.verdict import Address
 from cli.swarm.deploy.plan import safeguards, withdrawals
 
 ROUTE = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}

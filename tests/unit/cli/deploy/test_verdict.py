@@ -6,11 +6,14 @@ import io
 
 import pytest
 
+from api.rules.rollout.addresses import Address
+from api.rules.rollout.decide import choose_returning
 from cli.progress import Progress
-from cli.swarm.deploy.apply.returning import choose_returning
-from cli.swarm.deploy.apply.verdict import Address
+from cli.swarm.deploy.apply.terms import Evidence, Scope
 from cli.swarm.deploy.model import IMAGE_ID
 from cli.swarm.deploy.plan import withdrawals
+from cli.swarm.deploy.plan.plan import Plan
+from cli.swarm.deploy.swarm import Deployed
 from tests.unit.cli.deploy.test_translation import stack_of
 
 DATA = {"volumes": [{"type": "bind", "source": "/srv/data", "target": "/data"}]}
@@ -85,10 +88,67 @@ OLD, NEW = ({"image": f"app@sha256:{digit * 64}"} for digit in "12")
 JOB = {"deploy": {"mode": "replicated-job"}}
 
 
-def returning(before, after, owners=("s_web",)):
+def terms_of(before, after, evidence=None):
     """All services of `after` have changed."""
-    earlier, changed = specs_of(before), specs_of(after)
-    return choose_returning(changed.values(), list(earlier.values()), earlier.keys() - changed.keys(), owners)
+    earlier, changed = specs_of(before), frozenset(specs_of(after))
+    plan = Plan(
+        stack=stack_of(after)[0],
+        current={name: Deployed(name, 1, spec) for name, spec in earlier.items()},
+        removed_last=sorted(earlier.keys() - changed),
+        changed=changed,
+        replaced=changed,
+    )
+    return Scope(plan, list(earlier.values())).list_terms(600, evidence)
+
+
+def returning(before, after, owners=("s_web",)):
+    terms = terms_of(before, after)
+    return choose_returning(terms, {*terms.services, *terms.removed}, owners)
+
+
+def redirected(hosts, target):
+    return {"labels": routed(hosts)["labels"] | {"shoal.http.redirect": target}}
+
+
+@pytest.mark.parametrize(
+    ("after", "renamed"),
+    [
+        (routed("b.test"), {"http://b.test"}),
+        (routed("b.test,c.test"), {"http://b.test", "http://c.test"}),
+        (redirected("a.test,b.test", "b.test"), {"http://b.test"}),
+        (redirected("b.test,www.b.test", "b.test"), {"http://b.test"}),
+        (routed("a.test,b.test"), set()),
+        (PORT, set()),
+    ],
+)
+def test_a_host_name_is_compared_with_the_one_that_it_replaces(after, renamed):
+    evidence = Evidence(worked={"http://a.test": "s_web"}, statuses={"http://a.test": 200})
+    terms = terms_of({"web": routed("a.test")}, {"web": after}, evidence)
+    assert terms.renamed == renamed
+    assert renamed <= terms.worked.keys() & terms.pages
+
+
+RESERVES = {"deploy": {"resources": {"reservations": {"memory": "1073741824"}}}}
+
+
+@pytest.mark.parametrize(
+    ("front", "backend", "order"),
+    [
+        (routed("a.test"), {}, "start-first"),
+        ({"deploy": routed("a.test")}, {}, "start-first"),
+        ({}, {}, "stop-first"),
+        (routed("a.test"), DATA, "stop-first"),
+        (routed("a.test"), RESERVES, "stop-first"),
+        (routed("a.test"), {"network_mode": "host"}, "stop-first"),
+        (routed("a.test"), {"labels": {"shoal.exclusive": "true"}}, "stop-first"),
+        (routed("a.test"), {"deploy": {"update_config": {"order": "stop-first"}}}, "stop-first"),
+    ],
+)
+def test_the_backend_of_a_routed_service_starts_first_unless_it_has_a_conflict(front, backend, order):
+    depends = {"depends_on": {"app": {"condition": "service_started"}}}
+    specs = specs_of({"nginx": front | depends, "app": backend, "scheduler": {}})
+    assert (specs["s_app"].update_config.order or "stop-first") == order
+    assert specs["s_scheduler"].update_config.order != "start-first"
 
 
 def test_every_changed_service_returns_but_no_migration():
@@ -115,7 +175,9 @@ def test_a_service_with_data_returns_with_the_same_image_or_for_its_own_address(
 
 def test_a_service_with_data_stays_if_any_version_to_which_it_may_return_has_another_image():
     (old,), (new,) = (specs_of({"db": DATA | image}).values() for image in (OLD, NEW))
-    assert choose_returning([new], [new, old], (), ()) == set()
+    plan = Plan(stack=stack_of({"db": DATA | NEW})[0], current={"s_db": Deployed("db", 1, new)})
+    assert Scope(plan, [new, old]).list_terms(600, None).services["s_db"].may_upgrade_files
+    assert not Scope(plan, [new]).list_terms(600, None).services["s_db"].may_upgrade_files
 
 
 @pytest.mark.parametrize(

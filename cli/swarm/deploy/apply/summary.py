@@ -3,39 +3,33 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache, partial
 from http import HTTPStatus
-from typing import Final, NamedTuple
+from typing import Final
 from urllib.parse import urlsplit
 
 from api.client.client import Client
-from api.errors import InvalidArgument, ShoalError
+from api.errors import ShoalError
 from api.rules import httplabels, publishing
 from api.rules.httplabels import HttpLabels
-from api.rules.httppolicy import REDIRECT
+from api.rules.rollout.addresses import describe_result
+from api.rules.rollout.decide import CERTIFICATE_S
 from api.types.firewall import NodeFirewall
 from api.types.httpproxy import CertificateReport, RouteReport
-from api.types.labels import PORT_CHECK
 from api.types.mountsharing import has_writable_data
 from api.types.readiness import UrlResponse
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView
-from cli import output
 from cli.swarm.common import firewalls
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply import stops
-from cli.swarm.deploy.apply.explain import describe_output
-from cli.swarm.deploy.apply.progress import is_listening
-from cli.swarm.deploy.apply.verdict import describe_result
 from cli.swarm.deploy.model import Stack, mounts_of
 from cli.swarm.deploy.swarm import replicas_of
 
-WAIT_S: Final = 15.0
-"""Most orders of a certificate take less, and so does a node's next heartbeat."""
 _FAILED: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE)
 REASON_MAX: Final = 100
 PORTS_MAX: Final = 10
@@ -53,22 +47,9 @@ _REASONS: Final = {
 Row = tuple[str, str]
 
 
-class Report(NamedTuple):
-    rows: list[Row]
-    """Subjects, each with its state."""
-    errors: dict[str, UrlResponse]
-    """By service, its first URL that gives a 5xx."""
-
-
-class _Refusal(Exception):
-    """No task of a service accepts connections."""
-
-
-def report(client: Client, stack: Stack, changed: Collection[str], *, allows_refusals: bool) -> Report:
-    """Raises InvalidArgument if no task of a changed service accepts connections. That is known only now if the tasks
-    have stayed, as when maintenance ends. Any other error only shortens the report."""
-    errors: dict[str, UrlResponse] = {}
-    poll = Poll(WAIT_S)
+def report(client: Client, stack: Stack, changed: Collection[str], *, waits: bool) -> list[Row]:
+    """Returns subjects, each with its state. An error only shortens the report. `waits`: as `_fetch_responses`."""
+    poll = Poll(CERTIFICATE_S if waits else 0)
     read_nodes = cache(partial(client.get, "/nodes", list[NodeView]))
     read_firewalls = cache(partial(firewalls.read, client))
     data: list[Callable[[], list[Row]]] = []
@@ -84,42 +65,23 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, allows_ref
             if is_changed and replicas_of(spec, None) and not spec.mode.is_job:
                 ports.append(partial(_closed_ports, client, spec.name))
         if httplabels.routes(spec.labels):
-            # One broken site must not fail, and so undo, the changes of other services.
-            must_accept = (is_changed or not changed) and not allows_refusals and spec.labels.get(PORT_CHECK) != "false"
-            urls.append(partial(_urls, client, spec, poll, errors, must_accept=must_accept))
+            urls.append(partial(_urls, client, spec, poll))
         if is_changed and stops.takes_requests(spec):
             killed.append(partial(_killed_tasks, client, spec))
     parts = [*data, *urls, *ports, *killed]
     rows = []
     with client.read_ahead([*parts, *([read_nodes] if data else ()), *([read_firewalls] if urls else ())]):
         for part in parts:
-            try:
+            with contextlib.suppress(ShoalError):
                 rows += part()
-            except _Refusal as refusal:
-                raise InvalidArgument(f"the deployment of {stack.name} failed\n{refusal}") from None
-            except ShoalError:
-                continue
         if proxy_ports := {_name_port_of(subject) for subject, _ in rows if "://" in subject}:
             rows += [("routes", line) for line in firewalls.describe_filtered(read_firewalls(), proxy_ports)]
-    return Report(rows, errors)
+    return rows
 
 
 def _name_port_of(url: str) -> str:
     parts = urlsplit(url)
     return f"{parts.port or (443 if parts.scheme == 'https' else 80)}/tcp"
-
-
-def warn_of_errors(client: Client, errors: Mapping[str, UrlResponse], new: Collection[str]) -> None:
-    """A new service has no earlier version to compare with, and may lack only its first setup. So its errors do not
-    fail the deployment. `errors`: as in `Report`."""
-    failing = {name: response for name, response in errors.items() if name in new}
-    output.warn(*(f"{response.url} gives {describe_result(response)}" for response in failing.values()))
-    if not failing:
-        return
-    with contextlib.suppress(ShoalError):
-        # Behind nginx, the cause is in the log of a service without a route.
-        for line in describe_output(client, [name for name in new if name in failing or is_listening(client, name)]):
-            output.note(line)
 
 
 def by_subject(rows: Sequence[tuple[str, str]]) -> dict[str, str]:
@@ -132,17 +94,6 @@ def by_subject(rows: Sequence[tuple[str, str]]) -> dict[str, str]:
 def format_report(rows: Sequence[tuple[str, str]]) -> list[str]:
     width = max((len(subject) for subject, _ in rows), default=0)
     return [f"{subject:<{width}}  {text}" for subject, text in rows]
-
-
-def _has_no_working_route(responses: Sequence[UrlResponse], route: RouteReport) -> bool:
-    """One open port is enough. The proxy itself gives a redirect, so that says nothing about the tasks."""
-    if not any(response.status in _FAILED for response in responses):
-        return False
-    if not route.named_routes:
-        return True
-    redirects = {url for named in route.named_routes if REDIRECT in named.options for url in named.urls}
-    proxied = [response for response in responses if response.url not in redirects]
-    return all(response.status in _FAILED or not response.status for response in proxied)
 
 
 def _data_nodes(client: Client, service: str, read_nodes: Callable[[], list[NodeView]]) -> list[Row]:
@@ -159,20 +110,10 @@ def _killed_tasks(client: Client, spec: ServiceSpec) -> list[Row]:
     return [(spec.name, text)] if text else []
 
 
-def _urls(
-    client: Client, spec: ServiceSpec, poll: Poll, errors: dict[str, UrlResponse], *, must_accept: bool
-) -> list[Row]:
-    """Adds to `errors`."""
-    service = spec.name
-    responses, route = _fetch_responses(client, service, poll)
+def _urls(client: Client, spec: ServiceSpec, poll: Poll) -> list[Row]:
+    responses, route = _fetch_responses(client, spec.name, poll)
     if route is None:
         return []
-    if must_accept and route.refuses and route.unavailable and _has_no_working_route(responses, route):
-        raise _Refusal(f"{service}: {route.unavailable}")
-    for response in responses:
-        is_error = max(response.status, response.final_status) >= HTTPStatus.INTERNAL_SERVER_ERROR
-        if is_error and not response.is_maintenance and not route.unavailable:
-            errors.setdefault(service, response)
     routes = httplabels.routes(spec.labels)
     return [(response.url, describe_response(response, route, routes)) for response in responses]
 

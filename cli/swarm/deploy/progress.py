@@ -8,17 +8,24 @@ from api.client.client import Client
 from api.errors import NotFound
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport
-from api.types.swarm_views import ServiceView, TaskView
+from api.types.swarm_views import Iteration, ServiceView, TaskView
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.apply.watch import job_iteration_of
 from cli.swarm.deploy.swarm import to_deployed
 
 
 def read_progress(client: Client, service_id: str, change: ProgressRequest) -> Progress:
     """Raises NotFound for a service that has been removed."""
     return client.post(f"{service_path(service_id)}/progress", Progress, change)
+
+
+def is_rolled_back(view: ServiceView) -> bool:
+    return to_deployed(view).update_state.startswith("rollback")
+
+
+def job_iteration_of(view: ServiceView) -> Iteration | None:
+    return view.job_status.job_iteration if view.job_status else None
 
 
 def is_stuck(client: Client, view: ServiceView) -> bool:

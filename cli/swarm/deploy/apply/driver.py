@@ -1,0 +1,120 @@
+"""The loop of a deployment: it observes, asks `decide`, and acts. The client and the leader both run it."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from api.client.client import Client, Unreachable
+from api.errors import Cancelled, NotFound, ShoalError
+from api.rules.rollout import decide
+from api.rules.rollout.addresses import Address
+from api.rules.rollout.reasons import Code, Reason
+from api.rules.rollout.state import Ask, Complete, Observations, Question, Stage, Succeed, Terms, Verdict, Wait
+from api.types.progress import Phase
+from cli.progress import Progress
+from cli.swarm.deploy.apply.display import Display
+from cli.swarm.deploy.apply.probes import Prober
+from cli.swarm.deploy.apply.rollout import Rollout
+from cli.swarm.deploy.progress import is_changing_data, is_listening
+
+
+class Driver:
+    def __init__(self, client: Client, rollout: Rollout, terms: Terms, prober: Prober | None = None) -> None:
+        """`prober`: needed if the terms have addresses."""
+        self._client, self._prober = client, prober
+        self.rollout = rollout
+        self.state = decide.begin(terms, time.monotonic())
+        self.error: ShoalError | None = None
+        """The one behind a reason with `Code.ERROR`."""
+
+    def start(self, *, detaches: bool = False) -> Verdict:
+        """Carries the plan out. Raises as `run`."""
+        try:
+            self.rollout.begin()
+            if detaches:
+                self.rollout.send_all(self.state.terms.timeout_s)
+                self.rollout.complete()
+                return Succeed()
+        except ShoalError as error:
+            return self.run(self.observe_error(error))
+        return self.run()
+
+    def observe_error(self, error: ShoalError) -> Observations:
+        if isinstance(error, Unreachable | Cancelled) or self.state.stage is Stage.RECHECK:
+            raise error
+        self.error = error
+        return Observations(error=Reason(Code.ERROR, quotation=error.message))
+
+    def run(self, seen: Observations | None = None) -> Verdict:
+        """`seen`: what to begin with, as after a restoration. Raises Unreachable: without its manager, the loop knows
+        nothing against the new version, and could restore nothing."""
+        with Progress(sys.stdout) as progress:
+            display = Display(progress, self.rollout)
+            seen = self._act(Wait()) if seen is None else replace(seen, services=self.rollout.seen)
+            while True:
+                self.state, step = decide.decide(self.state, seen, time.monotonic())
+                if isinstance(step, Ask):
+                    seen = replace(seen, answers={**seen.answers, (step.question, step.service): self._answer(step)})
+                    continue
+                display.show(self.state, time.monotonic())
+                if not isinstance(step, Wait | Complete):
+                    return step
+                seen = self._act(step)
+
+    def _act(self, step: Wait | Complete) -> Observations:
+        try:
+            seen = self._observe(step)
+        except ShoalError as error:
+            seen = self.observe_error(error)
+        return replace(seen, services=self.rollout.seen, is_all_sent=not self.rollout.waiting)
+
+    def _observe(self, step: Wait | Complete) -> Observations:
+        state, rollout = self.state, self.rollout
+        if isinstance(step, Complete):
+            rollout.complete()
+            return Observations()
+        if not self._send_ready():
+            time.sleep(step.pause_s)
+        addresses = self._try_addresses() if step.tries_addresses else None
+        unfinished = [
+            name for name in rollout.watches if name not in state.services or not state.services[name].is_finished
+        ]
+        if state.stage is not Stage.RECHECK:
+            is_read_back = step.reads_all and state.stage is Stage.ROLLOUT and not unfinished
+            facts = state.terms.services
+            names = [
+                name
+                for name in rollout.watches
+                if is_read_back or name in unfinished or (step.reads_all and facts[name].counts_crashes)
+            ]
+            now = time.monotonic()
+            rollout.observe(
+                names, lambda name: decide.is_patient(state, rollout.seen, name, now), with_specs=is_read_back
+            )
+        return Observations(has_read_all=step.reads_all, addresses=addresses)
+
+    def _send_ready(self) -> bool:
+        services = self.state.services
+        has_failed = any(service.phase in (Phase.FAILED, Phase.ROLLING_BACK) for service in services.values())
+        if has_failed or self.state.stage is not Stage.ROLLOUT:
+            return False
+        return self.rollout.send_ready({name for name, service in services.items() if service.is_live})
+
+    def _try_addresses(self) -> Sequence[Address]:
+        assert self._prober is not None
+        pending = self.state.pending
+        return self._prober.try_stack(self.state.terms, None if pending is None else pending.values())
+
+    def _answer(self, ask: Ask) -> bool:
+        """Without an answer, a service counts as starting, so that no migration is stopped."""
+        is_about_port = ask.question is Question.LISTENS
+        try:
+            return (is_listening if is_about_port else is_changing_data)(self._client, ask.service)
+        except NotFound:  # it was never created, or has been removed
+            return is_about_port
+        except ShoalError:
+            return not is_about_port

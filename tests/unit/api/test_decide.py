@@ -1,0 +1,346 @@
+"""The verdict of a deployment, as a table of what its services and its address do over time."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from math import inf
+
+import pytest
+from msgspec.structs import replace
+
+from api.rules.rollout.addresses import Certificate, judge_url
+from api.rules.rollout.decide import begin, choose_returning, decide
+from api.rules.rollout.reasons import Code, Reason
+from api.rules.rollout.state import Ask, Complete, Fail, Observations, Question, Report, Seen, Service, Terms, Wait
+from api.types.progress import Phase, Progress
+from api.types.readiness import UrlResponse
+from api.types.swarm_views import TaskView
+from base import decoding
+
+URL = "https://shop.test"
+UPDATED = Service(is_changed=True, is_replaced=True, is_suspect=True, counts_crashes=True)
+NEW = Service(is_new=True, is_changed=True, is_replaced=True, is_suspect=True)
+WORKER = replace(UPDATED, may_be_worker=True)
+WITH_DATA = replace(UPDATED, has_data=True)
+DATABASE = replace(WITH_DATA, may_upgrade_files=True)
+WORKED = {"worked": {URL: "web"}, "pages": frozenset({URL}), "checked": frozenset({"web"})}
+WAS_DOWN = {"broken_before": frozenset({URL}), "checked": frozenset({"web"})}
+
+
+def task_of(**status):
+    body = {
+        "ID": "t",
+        "Name": "",
+        "Labels": {},
+        "Version": {"Index": 1},
+        "CreatedAt": "",
+        "UpdatedAt": "",
+        "Spec": {},
+        "ServiceID": "s",
+        "Slot": 1,
+    }
+    status = {"Timestamp": "", "State": "starting", "Message": "", **status}
+    return decoding.convert(body | {"DesiredState": "running", "Status": status}, TaskView)
+
+
+@dataclass(frozen=True)
+class Program:
+    """Times are from the start of the deployment."""
+
+    facts: Service = UPDATED
+    runs_at: float = 0
+    fails_at: float = inf
+    """The managers roll it back."""
+    crashes_at: float = inf
+    listens_at: float = 0
+    writes_until: float = 0
+    lacks_node: bool = False
+    node_is_down: bool = False
+    is_awaited: bool = True
+
+    def observe(self, now):
+        progress = Progress(phase=Phase.DONE, text="", fresh=["t"])
+        if now >= self.fails_at:
+            progress = Progress(phase=Phase.FAILED, text="failed, rolled back")
+        elif self.lacks_node:
+            progress = Progress(phase=Phase.UNSCHEDULABLE, text="")
+        elif self.node_is_down:
+            progress = Progress(phase=Phase.DONE, text="", excused={1: "waiting for node w1"})
+        elif now < self.runs_at:
+            progress = Progress(phase=Phase.WORKING, text="", starting=[task_of(Listens=False)])
+        elif now >= self.crashes_at:
+            progress = replace(progress, crashed={"t": task_of(State="failed")})
+        has_listened = not self.facts.may_be_worker and not self.facts.is_new
+        return Seen(progress=progress, is_awaited=self.is_awaited, has_listened=has_listened)
+
+    def answer(self, question, now):
+        if question is Question.LISTENS:
+            return now >= self.listens_at and not self.facts.may_be_worker
+        return now < self.writes_until
+
+
+@dataclass(frozen=True)
+class Row:
+    programs: dict
+    terms: dict
+    expected: list
+    """Each verdict, as `summarize` gives it."""
+    ends: tuple = (0, 6)
+    """The earliest and the latest time of the last one."""
+    status: object = 200
+    """Of the address, or a function of the time."""
+    culprit: str = ""
+    """The address works once this service is restored."""
+    certificate: Certificate = Certificate.PRESENT
+    first: dict = field(default_factory=dict)
+
+
+def summarize(verdict):
+    if isinstance(verdict, Report):
+        return (
+            "down" if verdict.broken else "still down" if verdict.still_broken else "works",
+            *verdict.staying.values(),
+        )
+    codes = [reason.code for reason in getattr(verdict, "reasons", ())]
+    return type(verdict).__name__, *codes, *(verdict.restoration.returning if isinstance(verdict, Fail) else ())
+
+
+def play(row):
+    """Returns the verdicts, and the time of the last one. A restoration takes no time."""
+    facts = {name: program.facts for name, program in row.programs.items()}
+    state, now, verdicts, restored = begin(Terms(services=facts, **{"timeout_s": 600} | row.terms), 0), 0.0, [], set()
+    seen = Observations(**row.first)
+    while now < 2000:
+        seen = replace(seen, services={name: program.observe(now) for name, program in row.programs.items()})
+        state, step = decide(state, seen, now)
+        if isinstance(step, Ask):
+            answer = row.programs[step.service].answer(step.question, now)
+            seen = replace(seen, answers={**seen.answers, (step.question, step.service): answer})
+        elif isinstance(step, Wait):
+            now += step.pause_s
+            status = 200 if row.culprit in restored else row.status(now) if callable(row.status) else row.status
+            response = UrlResponse(url=URL, host="shop.test", status=status, final_status=status, has_failed=not status)
+            address = replace(
+                judge_url(response, "web", was_page=URL in state.terms.pages), certificate=row.certificate
+            )
+            seen = Observations(has_read_all=step.reads_all, addresses=[address] if step.tries_addresses else None)
+        elif isinstance(step, Complete):
+            seen = Observations()
+        else:
+            verdicts.append(summarize(step))
+            if not isinstance(step, Fail):
+                return verdicts, now
+            rolled_back = {name for name, program in row.programs.items() if now >= program.fails_at}
+            restored |= {*step.restoration.returning, *rolled_back}
+            seen = Observations(restorable=state.restorable - restored, has_restored=bool(restored))
+    raise AssertionError(f"no verdict after {verdicts}")
+
+
+def until(end_s, status):
+    return lambda now: status if now < end_s else 200
+
+
+WEB = {"web": Program()}
+SUCCEEDS, WORKS = [("Succeed",)], ("works",)
+BROKEN = Code.ADDRESS_BROKEN
+ROWS = {
+    "a healthy update ends with its watch": Row(WEB, WORKED, SUCCEEDS, (5, 6)),
+    "an unchanged deployment ends at once, also during an outage": Row(
+        {"web": Program(Service(), is_awaited=False)}, {}, SUCCEEDS, (0, 0), status=500
+    ),
+    "a 500 has 20 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (20, 23), 500, "web"),
+    "a 503 has 60 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (60, 63), 503, "web"),
+    "a hang has 60 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (60, 63), 0, "web"),
+    "a lost page fails": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (20, 23), 404, "web"),
+    "a new login passes": Row(WEB, WORKED, SUCCEEDS, status=401),
+    "a warm-up of 40 s passes": Row(WEB, WORKED, SUCCEEDS, (40, 42), until(40, 503)),
+    "start_period adds to the time": Row(
+        {"web": Program(replace(UPDATED, start_period_s=30))}, WORKED, SUCCEEDS, (45, 47), until(45, 500)
+    ),
+    "another service's start_period adds a minute at most": Row(
+        WEB | {"db": Program(replace(DATABASE, start_period_s=600))},
+        WORKED,
+        [("Fail", BROKEN, "web"), WORKS],
+        (80, 83),
+        500,
+        "web",
+    ),
+    "one bad response after a long watch proves nothing": Row(
+        {"web": Program(replace(UPDATED, monitor_s=90))},
+        WORKED | {"judges_early": False},
+        SUCCEEDS,
+        (90, 94),
+        until(92, 500),
+    ),
+    "a backend may open its port after minutes": Row(
+        WEB | {"api": Program(listens_at=180)}, WORKED, SUCCEEDS, (180, 182), until(180, 502)
+    ),
+    "a worker is not waited for": Row(
+        WEB | {"mail": Program(WORKER)}, WORKED, [("Fail", BROKEN, "mail", "web"), WORKS], (60, 63), 502, "web"
+    ),
+    "a renamed host is compared": Row(
+        WEB, WORKED | {"renamed": frozenset({URL})}, [("Fail", Code.RENAMED_BROKEN, "web"), WORKS], (20, 23), 400, "web"
+    ),
+    "a renamed host may lack its certificate": Row(
+        WEB, WORKED | {"renamed": frozenset({URL})}, SUCCEEDS, status=0, certificate=Certificate.REFUSED
+    ),
+    "a name that had a certificate may not lose it": Row(
+        WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (60, 63), 0, "web", Certificate.REFUSED
+    ),
+    # Every failure takes one exit.
+    "a failed update leaves a working site alone": Row(
+        {"web": Program(fails_at=3), "api": Program()},
+        WORKED,
+        [("Fail", Code.SERVICE_FAILED), WORKS],
+    ),
+    "a failed front end does not hide its broken backend": Row(
+        {"web": Program(runs_at=inf, fails_at=25), "api": Program()},
+        WORKED,
+        [("Fail", Code.SERVICE_FAILED), ("Fail", BROKEN, "api"), WORKS],
+        (45, 48),
+        500,
+        "api",
+    ),
+    "a crashed worker does not hide a broken site, or delay its return": Row(
+        WEB | {"mail": Program(WORKER, crashes_at=12)},
+        WORKED,
+        [("Fail", Code.CRASHED, "mail"), ("Fail", BROKEN, "web"), WORKS],
+        (20, 23),
+        500,
+        "web",
+    ),
+    "a service without a node returns if the site is down": Row(
+        {"web": Program(lacks_node=True)},
+        WORKED,
+        [("Fail", Code.NO_NODE), ("Fail", BROKEN, "web"), WORKS],
+        (80, 84),
+        503,
+        "web",
+    ),
+    "a refused change is a failure like any other": Row(
+        WEB,
+        WORKED,
+        [("Fail", Code.ERROR), ("Fail", BROKEN, "web"), WORKS],
+        (20, 23),
+        500,
+        "web",
+        first={"error": Reason(Code.ERROR)},
+    ),
+    "a port that never opens returns at the time limit": Row(
+        {"web": Program(runs_at=inf)}, WORKED, [("Fail", Code.SERVICE_FAILED, "web"), WORKS], (600, 602)
+    ),
+    "a site that no restoration repairs is reported": Row(
+        WEB, WORKED, [("Fail", BROKEN, "web"), ("down",)], (40, 44), 500
+    ),
+    "a failed fix says that the outage goes on": Row(
+        {"web": Program(fails_at=1)}, WAS_DOWN, [("Fail", Code.SERVICE_FAILED), ("still down",)], status=500
+    ),
+    # Crashes.
+    "a worker is watched for 15 s": Row({"mail": Program(WORKER)}, {}, SUCCEEDS, (15, 16)),
+    "a crash may wait for another service": Row(
+        {"mail": Program(WORKER, crashes_at=8), "db": Program(DATABASE, runs_at=40)}, {}, SUCCEEDS, (45, 47)
+    ),
+    "a crashed database stays": Row(
+        {"db": Program(DATABASE, crashes_at=3)},
+        {},
+        [("Fail", Code.CRASHED, Code.STAYS), WORKS],
+    ),
+    # Data.
+    "a migration behind errors is waited for": Row(
+        {"web": Program(WITH_DATA, writes_until=200)}, WORKED, SUCCEEDS, (200, 207), until(200, 500)
+    ),
+    "a migration is not stopped at the time limit": Row(
+        {"web": Program(WITH_DATA, writes_until=inf)},
+        WORKED,
+        [("Fail", BROKEN, Code.LEFT_RUNNING), ("down", Code.CHANGES_DATA)],
+        (605, 615),
+        500,
+    ),
+    "a start on data is not stopped at the time limit": Row(
+        {"web": Program(WITH_DATA, runs_at=inf, listens_at=inf)},
+        WORKED,
+        [("Fail", Code.SERVICE_FAILED, Code.LEFT_RUNNING), ("down", Code.CHANGES_DATA)],
+        (600, 605),
+        503,
+    ),
+    "a backend that has written at its start returns once it is quiet": Row(
+        WEB | {"php": Program(WITH_DATA, writes_until=60)},
+        WORKED,
+        [("Fail", BROKEN, Code.LEFT_RUNNING, "web"), ("Fail", BROKEN, "php"), WORKS],
+        (60, 68),
+        500,
+        "php",
+    ),
+    # Success needs evidence.
+    "a first deployment that gives 500 is live but broken": Row(
+        {"web": Program(NEW)}, {"checked": frozenset({"web"})}, [("LiveButBroken", Code.GIVES_ERROR)], (20, 22), 500
+    ),
+    "its workers do not delay that": Row(
+        {"web": Program(NEW), "mail": Program(replace(NEW, may_be_worker=True))},
+        {"checked": frozenset({"web"})},
+        [("LiveButBroken", Code.GIVES_ERROR)],
+        (60, 62),
+        502,
+    ),
+    "its backend may take minutes": Row(
+        {"web": Program(replace(NEW, dependencies=frozenset({"api"}))), "api": Program(NEW, listens_at=180)},
+        {"checked": frozenset({"web"})},
+        SUCCEEDS,
+        (180, 182),
+        until(180, 502),
+    ),
+    "its first page may be a 404": Row({"web": Program(NEW)}, {"checked": frozenset({"web"})}, SUCCEEDS, status=404),
+    "its certificate may still be ordered": Row(
+        {"web": Program(NEW)}, {"checked": frozenset({"web"})}, SUCCEEDS, (15, 17), 0, "", Certificate.ORDERED
+    ),
+    "a hot fix that works succeeds at once": Row(WEB, WAS_DOWN, SUCCEEDS),
+    "a hot fix that does not work stays": Row(WEB, WAS_DOWN, [("LiveButBroken", Code.GIVES_ERROR)], (20, 22), 500),
+    "an outage of an unchanged service fails no other": Row(
+        {"api": Program()}, {"broken_before": frozenset({URL})}, SUCCEEDS, status=500
+    ),
+    "a repeated deployment checks again": Row(
+        {"web": Program(Service(), is_awaited=False)},
+        {"unrepaired": frozenset({URL})},
+        [("LiveButBroken", Code.GIVES_ERROR)],
+        (20, 22),
+        500,
+    ),
+    "a changed service must have run": Row(
+        {"db": Program(node_is_down=True)}, {}, [("LiveButBroken", Code.NEVER_RAN)], (0, 1)
+    ),
+}
+
+
+@pytest.mark.parametrize("row", ROWS.values(), ids=ROWS)
+def test_the_verdict(row):
+    verdicts, ended_at = play(row)
+    assert verdicts == row.expected
+    assert row.ends[0] <= round(ended_at, 1) <= row.ends[1]
+
+
+def test_a_question_leaves_the_state_as_it_was():
+    state = begin(Terms(services={"mail": replace(WORKER, monitor_s=0)}, timeout_s=600), 0)
+    seen = Observations(services={"mail": Program(WORKER).observe(0)}, has_read_all=True)
+    before = state.copy()
+    assert decide(state, seen, 0) == (before, Ask(Question.LISTENS, "mail"))
+    assert state == before
+
+
+PAUSING = replace(UPDATED, failure_action="pause")
+
+
+@pytest.mark.parametrize(
+    ("services", "removed", "expected"),
+    [
+        ({"web": UPDATED, "api": UPDATED, "migrate": replace(UPDATED, is_job=True)}, (), {"web", "api"}),
+        ({"web": DATABASE, "db": DATABASE, "files": WITH_DATA}, (), {"web", "files"}),
+        ({"web": PAUSING, "api": UPDATED}, (), {"api"}),
+        ({"web": NEW, "api": NEW}, (), {"web"}),
+        ({"api": NEW, "db": DATABASE}, ("old",), {"api", "old"}),
+        ({"web": PAUSING}, ("old",), set()),
+        ({}, ("old",), {"old"}),
+    ],
+)
+def test_the_services_that_return_after_a_broken_address_of_web(services, removed, expected):
+    terms = Terms(services=services, timeout_s=600, removed=frozenset(removed))
+    assert choose_returning(terms, {*services, *removed}, {"web"}) == expected
