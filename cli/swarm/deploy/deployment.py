@@ -149,7 +149,8 @@ class Deployment:
     def record_live(self, driver: Driver, verdict: Verdict) -> str:
         """For a version that stays. Prints the summary, and returns the last line, or raises it for a broken one."""
         plan, rows = driver.rollout.plan, []
-        output.warn(*driver.rollout.list_warnings())
+        if not isinstance(verdict, LiveButBroken):
+            output.warn(*driver.rollout.list_warnings())
         if not self._options.detach:
             rows = summary.report(self._client, plan.stack, plan.changed, waits=not driver.state.terms.checked)
         rows += [(withdrawal.subject, f"is no longer {withdrawal.what}") for withdrawal in self.planner.withdrawals]

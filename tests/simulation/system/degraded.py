@@ -296,7 +296,7 @@ async def a_version_without_data_that_never_listens_is_rolled_back(user):
     await start_with(user, WEB)
     async with record_outage(user.world, WEB) as gaps:
         output = await deploy(user, replace(WEB, starts=behaviors.NEVER), options=["--timeout=60"], status=1)
-    assert "failed, rolled back" in output, output
+    assert "shop_web: rolled back" in output, output
     assert not gaps
 
 
@@ -483,10 +483,9 @@ async def a_bad_version_for_a_lost_host_is_rolled_back_when_the_host_returns(use
     await start_with(user, replace(WEB, node="m2"), database)
     user.power_off(world.hosts["w1"])
     await world.sleep(lastingfaults.NOTICED_S)
-    for setting in (2, 3):
-        await deploy(
-            user, replace(WEB, node="m2", setting=setting), replace(database, broken=True), options=["--atomic"]
-        )
+    for setting, status in ((2, 1), (3, 0)):  # the first is live but broken, and the second leaves the database alone
+        services = replace(WEB, node="m2", setting=setting), replace(database, broken=True)
+        await deploy(user, *services, options=["--atomic"], status=status)
     await user.end_passing_faults()
     await world.sleep(30)
     await time_until_serving(world, database, 60)

@@ -99,7 +99,7 @@ async def a_first_deployment_that_gives_500_is_live_but_broken_until_a_check_pas
 
 
 @case
-async def a_hot_fix_stays_and_is_checked_again_and_is_no_target_of_a_rollback(user):
+async def a_hot_fix_stays_and_is_checked_again(user):
     world = user.world
     await start_with(user, WEB, WORKER)
     await deploy(user, BROKEN, WORKER, options=[ALLOW])
@@ -110,9 +110,6 @@ async def a_hot_fix_stays_and_is_checked_again_and_is_no_target_of_a_rollback(us
         assert LIVE_BUT_BROKEN in await deploy(user, fix, WORKER, options=options, status=1)
         assert serving_settings(world, WEB) == {"3"}
     await deploy(user, replace(WEB, setting=4), WORKER)
-    result = await world.shoal("rollback", STACK)
-    assert (result.status, serving_settings(world, WEB)) == (1, {"2"}), result.output
-    await deploy(user, WEB, WORKER)
 
 
 @case

@@ -48,7 +48,6 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
     ):
         present = present_revision.rollback_to
     earlier = [revision for revision in revisions if revision.number < present and revision.result.is_good]
-    earlier = [revision for revision in earlier if not revision.is_live_but_broken]
     # After a failure, the last good revision is the target even if the stack is back at it.
     if present_revision is not None and present_revision.result.is_good:
         while earlier and _is_same_release(earlier[-1], present_revision):
