@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import shutil
 
@@ -138,6 +139,8 @@ def test_the_ingress_network_makes_room_for_a_subnet_of_the_site(lab, tmp_path):
     docker(lab, "w2", "swarm", "join", f"--token={token}", f"{addresses['m2']}:2377")
     swarm.wait_ready(lab, 2, via="m2")
     assert subnet("ingress") == "10.148.0.0/20"
+    closing = "table inet host { chain input { type filter hook input priority 0; tcp dport 8080 drop; }; }"
+    assert lab.run("w2", "nft", closing).returncode == 0
     printed = user.shoal("m2", "site", "restore", *user.source, "--take-over", "--yes")
     assert "ingress network overlaps 10.148.5.0/24 of the site, so it gets another subnet" in printed
     assert (subnet("ingress"), subnet("app")) == ("10.148.16.0/20", "10.148.5.0/24")
@@ -145,7 +148,12 @@ def test_the_ingress_network_makes_room_for_a_subnet_of_the_site(lab, tmp_path):
     def is_served_by(host):
         return lab.run("m3", "curl", "-sm2", f"http://{addresses[host]}:8080").stdout == "restored\n"
 
-    until(lambda: is_served_by("m2") and is_served_by("w2"), what="the routing mesh on both nodes")
+    until(lambda: is_served_by("m2"), what="the routing mesh")
+    assert not is_served_by("w2")
+    assert "could not be checked" not in printed
+    (command,) = re.findall("port 8080/tcp is not open to everyone on w2. If it should be, run there: (.*)", printed)
+    assert lab.run("w2", "sh", "-c", command).returncode == 0
+    until(lambda: is_served_by("w2"), what="the routing mesh on the node with a firewall")
 
 
 def tasks(lab, host, service):
