@@ -112,9 +112,11 @@ def list_closing(objects: Objects, legacy: Mapping[str, str], repair: str = "") 
         return  # the ports obey the firewall already
     chains = find_filtering_chains(objects)
     programs = [program for program, listing in legacy.items() if is_legacy_filtering(listing)]
+    if not (chains or programs or repair):
+        return
     names = {entry["chain"]["name"] for entry in objects if "chain" in entry}
     has_ufw = "ufw-user-input" in names or any("-N ufw-user-input" in listing for listing in legacy.values())
-    for port in find_published(objects) if chains or programs or repair else ():
+    for port in find_published(objects):
         number, _, protocol = port.partition("/")
         accept = f"-I INPUT -p {protocol} --dport {number} -j ACCEPT"
         commands = [f"{program} {accept}" for program in programs]
