@@ -31,3 +31,7 @@ class NodeFirewall(Api, kw_only=True):
     filtered: list[FilteredPort] = []
     error: str = ""
     """Why the kernel cannot pass published ports through the firewall. They are all closed then."""
+    dropping_chains: list[str] = []
+    """Forward chains that drop by default and have no rule for containers, as `inet filter forward`."""
+    unchecked: str = ""
+    """Why the node could not be checked. Any of its ports may be closed then."""

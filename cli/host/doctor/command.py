@@ -19,7 +19,6 @@ from api.rules.architectures import why_unsupported
 from api.server.routers.background import BackgroundTasks
 from api.server.routers.recovery import Losses
 from api.types.access import ACCESS_PORT, ClientView
-from api.types.firewall import NodeFirewall
 from api.types.site import SiteReport
 from api.types.system import SelfTestResult, StalledPath, SwarmInfo, SystemInfo
 from api.wire.hosts import split_host
@@ -42,6 +41,7 @@ from cli.host.doctor import (
 from cli.host.doctor.findings import Finding, as_json, as_text, fault, has_fault, ok, warning
 from cli.host.doctor.hostfacts import PortWanted
 from cli.parser import Parser
+from cli.swarm.common import firewalls
 from daemon.config import settings as daemon_config
 from daemon.config.settings import DEFAULT_CONFIG_FILE, Config
 from daemon.stackdump import THREADS_FILE
@@ -51,6 +51,8 @@ from worker.engine.networks.kernel import xfrm
 from worker.engine.networks.overlay import vxlan
 from worker.volumes import sandbox
 
+FIREWALLS_S = 10.0
+"""Longer than a manager waits for a silent node, or the other nodes' results would be lost."""
 SELF_TEST_S = 45.0
 """More than the daemon's own deadline for the test."""
 
@@ -160,9 +162,9 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
 
 
 async def _check_published_ports(client: swarmfacts.DaemonClient, about: SystemInfo) -> list[Finding]:
-    own = await client.get_optional("/debug/firewall", NodeFirewall)
-    nodes = await client.get_optional("/swarm/firewalls", list[NodeFirewall]) if about.swarm.control_available else None
-    return list(firewall.diagnose_published_ports(own or NodeFirewall(), nodes or ()))
+    own = await client.call(firewalls.read_own, FIREWALLS_S)
+    nodes = await client.call(firewalls.read, FIREWALLS_S) if about.swarm.control_available else []
+    return list(firewall.diagnose_published_ports(own, nodes))
 
 
 async def _check_site(client: swarmfacts.DaemonClient) -> list[Finding]:

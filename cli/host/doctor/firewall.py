@@ -16,14 +16,10 @@ from api.rules.iptables import WEB_PORTS
 from api.types.firewall import NodeFirewall
 from api.types.wireguard import LINK
 from cli.host.doctor.findings import Finding, fault, ok, warning
-from cli.swarm.common.firewalls import group_filtered
+from cli.swarm.common.firewalls import describe_errors, describe_unchecked, group_filtered
+from worker.engine.networks.firewall import forwardchains
 from worker.engine.networks.firewall.firewalld import ZONE
-from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, OWN, Chain, ForeignChain
-
-OURS = "shoal_"
-"""Prefix of the daemon's own tables."""
-LINKS = ("shoal", "br-")
-"""The beginnings of the names of containers' bridges: Shoal's own, and those of users' networks."""
+from worker.engine.networks.firewall.foreignrules import OWN, Chain, ForeignChain
 
 
 class BaseChain(msgspec.Struct, frozen=True):
@@ -39,19 +35,6 @@ class BaseChain(msgspec.Struct, frozen=True):
     """Its table sends packets to the daemon's firewalld zone."""
     names_tunnel: bool = False
     """Its table has a rule for WireGuard's link."""
-
-
-def ingress_endpoints(listing: str) -> list[tuple[ForeignChain, str]]:
-    """Foreign chains with their hooks, from the JSON of `list chains`."""
-    chains = [entry["chain"] for entry in msgspec.json.decode(listing)["nftables"] if "chain" in entry]
-    return [
-        (ForeignChain(chain["family"], chain["table"], chain["name"]), chain["hook"])
-        for chain in chains
-        if chain.get("hook") in ("forward", "input")
-        and chain.get("type") == "filter"
-        and chain["family"] in ("ip", "inet")
-        and not chain["table"].startswith(OURS)
-    ]
 
 
 def uses_zone(listing: str) -> bool:
@@ -119,17 +102,23 @@ def diagnose(
     yield from findings or [ok("firewall", "no other firewall blocks containers or nodes")]
 
 
-def diagnose_published_ports(published: NodeFirewall, nodes: Sequence[NodeFirewall] = ()) -> Iterator[Finding]:
-    """`published`: of this host. `nodes`: all, on a manager. A closed port is often intended, so it is no fault."""
-    if published.error:
+def diagnose_published_ports(own: Sequence[NodeFirewall], nodes: Sequence[NodeFirewall] = ()) -> Iterator[Finding]:
+    """`own`: of this host. `nodes`: all, on a manager. A closed port is often intended, so it is no fault."""
+    for error in filter(None, (node.error for node in own)):
         yield fault(
             "ports",
-            f"published ports are closed to other machines, because the kernel has refused a rule: {published.error}",
+            f"published ports are closed to other machines, because the kernel has refused a rule: {error}",
             "load the modules sch_ingress, cls_bpf, act_mirred, nft_dup_ipv4 and nft_dup_ipv6. To open all published "
             'ports whatever the firewall allows, set "ports-bypass-firewall": true in daemon.json',
         )
-    for filtered, text in group_filtered(nodes or [NodeFirewall(node="this host", filtered=published.filtered)]):
+    for text in describe_errors(nodes):
+        yield warning("ports", text, "run shoal doctor there")
+    # This host's own result counts if the manager has none.
+    checked = [node for node in nodes if not node.unchecked]
+    for filtered, text in group_filtered(checked or own):
         yield warning("ports", text, f"if it should be, run there: {filtered.command}")
+    for text in describe_unchecked(nodes or own):
+        yield warning("ports", text, "check that shoald runs and responds there, and repeat this command")
 
 
 def _check_forward_chain(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
@@ -137,11 +126,7 @@ def _check_forward_chain(base_chain: BaseChain, *, running: bool) -> Iterator[Fi
     if not chain.refuses_all():
         return
     name = f"{foreign_chain.address}, chain {foreign_chain.chain},"
-    if any(
-        (foreign_chain.family, foreign_chain.table, foreign_chain.chain)
-        == (candidate.family, candidate.table, candidate.chain)
-        for candidate in FOREIGN_CHAINS
-    ):
+    if forwardchains.is_opened_by_daemon(foreign_chain):
         if running and not base_chain.zoned and not any(called.startswith(OWN) for called in chain.calls()):
             yield fault(
                 "firewall",
@@ -150,14 +135,12 @@ def _check_forward_chain(base_chain: BaseChain, *, running: bool) -> Iterator[Fi
             )
         return
     accepting = {text for text, _ in chain.rules if text.endswith("accept")}
-    # Requests and responses both pass the chain, so each kind of bridge needs a rule for each direction.
-    wanted = {f'{side} "{link}*" accept': (side, link) for link in LINKS for side in ("iifname", "oifname")}
-    missing = [wanted[text] for text in wanted if text not in accepting]
+    missing = forwardchains.list_missing_rules(chain)
     if not missing:
         return
     # Any other rule may accept the rest, such as one for established connections or for a single bridge.
-    may_pass = bool(accepting - wanted.keys())
-    blocks_tasks = any(link == LINKS[0] for _, link in missing)
+    may_pass = bool(accepting - forwardchains.ACCEPT_RULES.keys())
+    blocks_tasks = any(link == forwardchains.OWN_LINKS for _, link in missing)
     level = fault if blocks_tasks and not may_pass else warning
     rule = f"nft insert rule {foreign_chain.address} {foreign_chain.chain}"
     commands = [f"""{rule} {side} '"{link}*"' accept""" for side, link in missing]

@@ -26,7 +26,7 @@ from cli.host.doctor.firewall import BaseChain
 from cli.host.doctor.host import Certificate, Cgroups, Disk, HostFacts, Port, Runtime
 from cli.host.doctor.kernel import Kernel, has_nftables_loaded
 from daemon.config.settings import Config
-from worker.engine.networks.firewall import foreignrules, legacy
+from worker.engine.networks.firewall import foreignrules, forwardchains, legacy
 from worker.engine.networks.kernel.nft import Context
 from worker.engine.networks.wireguard import link as wireguard
 from worker.engine.reserve import usage
@@ -240,7 +240,7 @@ def _list_base_chains() -> list[BaseChain]:
                 zoned=foreign_chain.table == "firewalld" and firewall.uses_zone(ask("list table inet firewalld")),
                 names_tunnel=hook == "input" and firewall.names_tunnel(ask(f"list table {foreign_chain.address}")),
             )
-            for foreign_chain, hook in firewall.ingress_endpoints(ask("list chains"))
+            for foreign_chain, hook in forwardchains.parse_base_chains(ask("list chains"))
         ]
     finally:
         context.free()

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
@@ -50,8 +50,20 @@ class DaemonClient:
         """Raises as `get`."""
         return await asyncio.to_thread(self._request, "POST", path, kind, timeout_s)
 
+    async def call(self, read: Callable[[Client], T], timeout_s: float) -> T:
+        """For a function that tells the kinds of errors apart itself."""
+
+        def work() -> T:
+            with self._connect(timeout_s) as client:
+                return read(client)
+
+        return await asyncio.to_thread(work)
+
+    def _connect(self, timeout_s: float) -> Client:
+        return Client(Target(f"unix://{self._path}"), version="", timeout_s=timeout_s)
+
     def _request(self, method: str, path: str, kind: type[T], timeout_s: float) -> T:
-        with Client(Target(f"unix://{self._path}"), version="", timeout_s=timeout_s) as client:
+        with self._connect(timeout_s) as client:
             try:
                 return decode(client.request(method, path), kind)
             except ShoalError as error:

@@ -5,20 +5,38 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.client.client import Client
-from api.errors import ShoalError
+from api.errors import Forbidden, NotSupported, ShoalError
 from api.types.firewall import FilteredPort, NodeFirewall
 
 NODES_MAX: Final = 5
 LINES_MAX: Final = 10
+THIS_HOST: Final = "this host"
 
 
 def read(client: Client) -> list[NodeFirewall]:
-    """Empty if the manager cannot tell."""
+    """Of all nodes. If the request fails, one entry stands for them all."""
     try:
         return client.get("/swarm/firewalls", list[NodeFirewall])
-    except ShoalError:
+    except ShoalError as error:
+        return _report_failure("any node", error)
+
+
+def read_own(client: Client) -> list[NodeFirewall]:
+    """As `read`, for only the daemon's host."""
+    try:
+        return [replace(client.get("/debug/firewall", NodeFirewall), node=THIS_HOST)]
+    except ShoalError as error:
+        return _report_failure(THIS_HOST, error)
+
+
+def _report_failure(node: str, error: ShoalError) -> list[NodeFirewall]:
+    # A release without the endpoint closes no port, and a role that may not ask would get this line every time.
+    if isinstance(error, (NotSupported, Forbidden)):
         return []
+    return [NodeFirewall(node=node, unchecked=error.message)]
 
 
 def group_filtered(nodes: Sequence[NodeFirewall]) -> Iterator[tuple[FilteredPort, str]]:
@@ -32,12 +50,13 @@ def group_filtered(nodes: Sequence[NodeFirewall]) -> Iterator[tuple[FilteredPort
         yield FilteredPort(port=port, command=command), text
 
 
-def describe(nodes: Sequence[NodeFirewall], only: Collection[str] | None = None) -> list[str]:
-    """`only`: the ports of interest, as `8080/tcp`. Pure."""
-    return [*describe_filtered(nodes, only), *_describe_errors(nodes)]
+def describe(nodes: Sequence[NodeFirewall]) -> list[str]:
+    """Pure."""
+    return [*describe_filtered(nodes, None), *describe_nodes(nodes)]
 
 
 def describe_filtered(nodes: Sequence[NodeFirewall], only: Collection[str] | None) -> list[str]:
+    """`only`: the ports of interest, as `8080/tcp`. Pure."""
     lines = [
         f"{text}. If it should be, run there: {filtered.command}"
         for filtered, text in group_filtered(nodes)
@@ -48,9 +67,35 @@ def describe_filtered(nodes: Sequence[NodeFirewall], only: Collection[str] | Non
     return lines
 
 
-def _describe_errors(nodes: Sequence[NodeFirewall]) -> Iterator[str]:
+def describe_nodes(nodes: Sequence[NodeFirewall]) -> list[str]:
+    """What concerns all ports of a node. Pure."""
+    lines = [f"{text}: run shoal doctor there" for text in (*describe_errors(nodes), *_describe_chains(nodes))]
+    return [*lines, *describe_unchecked(nodes)]
+
+
+def describe_errors(nodes: Sequence[NodeFirewall]) -> Iterator[str]:
     if failing := [node.node for node in nodes if node.error]:
-        yield f"published ports are closed to other machines on {_format_nodes(failing)}: run shoal doctor there"
+        yield f"published ports are closed to other machines on {_format_nodes(failing)}"
+
+
+def _describe_chains(nodes: Sequence[NodeFirewall]) -> Iterator[str]:
+    """Other rules of such a chain may accept the packets."""
+    names: dict[str, list[str]] = {}
+    for node in nodes:
+        for chain in node.dropping_chains:
+            names.setdefault(chain, []).append(node.node)
+    for chain, node_names in names.items():
+        yield f"the chain {chain} may drop packets for published ports on {_format_nodes(node_names)}"
+
+
+def describe_unchecked(nodes: Sequence[NodeFirewall]) -> Iterator[str]:
+    """One sentence, because each node's reason may be different."""
+    if unchecked := [node for node in nodes if node.unchecked]:
+        names, first = _format_nodes([node.node for node in unchecked]), unchecked[0]
+        reason = first.unchecked.partition("\n")[0]
+        if any(node.unchecked != first.unchecked for node in unchecked):
+            reason = f"{first.node}: {reason}"
+        yield f"the firewall could not be checked on {names} ({reason}), so ports may be closed there"
 
 
 def _format_nodes(names: Sequence[str]) -> str:

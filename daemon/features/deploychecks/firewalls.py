@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from api.rules import httplabels, publishing
 from api.types.firewall import FIREWALL_SERVICE, FirewallRequest, NodeFirewall
+from api.types.levels import FIREWALL_LEVEL
 from api.types.objects import Node, Service
 from daemon.features.nodeservice import NodeService, ask_all
 
@@ -33,24 +36,27 @@ class SwarmFirewalls:
         await self._service.serve(member, {FIREWALL_SERVICE: handle})
 
     async def list_all(self) -> list[NodeFirewall]:
-        """Without the nodes that do not respond. Raises Unavailable."""
+        """Sorted by name, without the nodes whose release lets ports bypass the firewall. Raises Unavailable."""
         nodes = self._service.require_nodes()
         mesh_ports = _list_mesh_ports(nodes.view)
         has_routes = any(httplabels.routes(service.spec.labels) for service in nodes.view.all(Service))
 
         async def ask(node: Node) -> NodeFirewall:
-            request = FirewallRequest(ports=mesh_ports + (_list_proxy_ports(nodes.view, node) if has_routes else []))
+            ports = list(mesh_ports)
+            if has_routes:
+                ports += _list_proxy_ports(nodes.view, node)
             if node.id == nodes.own_id:
-                return await self._engine.networks.describe_firewall(request.ports)
+                return await self._engine.networks.describe_firewall(ports)
             async with nodes.connect(node, FIREWALL_SERVICE) as stream:
-                await stream.send(request)
+                await stream.send(FirewallRequest(ports=ports))
                 return await stream.receive(NodeFirewall)
 
-        responses = await ask_all(nodes.view.all(Node), ask)
-        return [
-            NodeFirewall(node=node.shown_name, filtered=response.filtered, error=response.error)
-            for node, response in responses.results
-        ]
+        # The release of a node that has not described itself yet is unknown, so that node counts as unchecked.
+        asked = [node for node in nodes.view.all(Node) if node.description is None or node.has_level(FIREWALL_LEVEL)]
+        responses = await ask_all(asked, ask)
+        firewalls = [replace(response, node=node.shown_name) for node, response in responses.results]
+        firewalls += [NodeFirewall(node=node.shown_name, unchecked=reason) for node, reason in responses.failures]
+        return sorted(firewalls, key=lambda firewall: firewall.node)
 
 
 def _list_proxy_ports(view: View, node: Node) -> list[str]:
@@ -65,8 +71,10 @@ def _list_mesh_ports(view: View) -> list[str]:
     """Those on all addresses. Only a node knows what the others' labels mean on its host."""
     ports = []
     for service in view.all(Service):
+        if service.endpoint is None:
+            continue
         addresses = publishing.values_by_port(service.spec.labels)
-        for port in service.endpoint.ports if service.endpoint is not None else ():
+        for port in service.endpoint.ports:
             address = addresses.get(port.published_port, "")
             if port.published_port and not port.on_host and (not address or publishing.is_everywhere(address)):
                 ports.append(f"{port.published_port}/{port.protocol}")

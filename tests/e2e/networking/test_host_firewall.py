@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
+import signal
 from collections.abc import Iterator
 
 import pytest
@@ -51,7 +53,8 @@ def site(_site: Site) -> Iterator[Site]:
 def test_a_host_without_a_firewall_has_no_further_rule(site):
     assert not site.has_gate()
     assert "clsact" not in site.shell("m1", "tc", "qdisc", "show", "dev", "lo")
-    assert site.get("/swarm/firewalls") == [{"Node": name, "Filtered": [], "Error": ""} for name in ("m1", "w1")]
+    nothing = {"Filtered": [], "Error": "", "DroppingChains": [], "Unchecked": ""}
+    assert site.get("/swarm/firewalls") == [{"Node": name, **nothing} for name in ("m1", "w1")]
     for port in (PROGRAM, CONTAINER, CONTAINER6, HOST_MODE, MESH_HERE):
         assert site.without_firewall[site.address, port, "tcp"] == site.lab.host(STRANGER).address
 
@@ -93,6 +96,39 @@ def test_a_deployment_says_that_the_port_of_its_route_is_closed(site, tmp_path):
     site.allow("nftables", [80], ["tcp"])
     assert "not open" not in project.deploy("shop")
     project.command("rm", "shop", "--yes")
+
+
+@pytest.fixture
+def project(site, tmp_path):
+    web = {"image": "busybox", "init": True, "command": "httpd -f", "ports": ["8080:80"]}
+    web["deploy"] = {"placement": {"constraints": ["node.hostname == m1"]}}
+    project = Project(Api(site.lab.socket("m1")).at("1.44"), tmp_path)
+    project.write({"compose.yaml": json.dumps({"services": {"web": web}})})
+    assert "\nfirewall " not in project.deploy("shop")
+    yield project
+    project.command("rm", "shop", "--yes")
+
+
+def test_a_deployment_names_a_forward_chain_that_drops(site, project):
+    site.admin("nft 'table inet host { chain relay { type filter hook forward priority 0; policy drop; }; }'")
+    summary = project.deploy("shop")
+    assert "\nfirewall  the chain inet host relay may drop packets for published ports on m1:" in summary
+    assert site.ask([(site.address, MESH_HERE, "tcp")]) == {}
+    findings = site.lab.run("m1", "shoal", "doctor").stdout
+    site.admin("\n".join(re.findall("nft insert rule inet host relay .*? accept", findings)))
+    assert "\nfirewall " not in project.deploy("shop")
+    assert site.ask([(site.address, MESH_HERE, "tcp")])
+
+
+def test_a_deployment_and_doctor_name_a_node_that_does_not_respond(site, project):
+    assert "could not be checked" not in site.lab.run("m1", "shoal", "doctor").stdout
+    site.lab.kill("w1", signal.SIGSTOP)
+    try:
+        summary, findings = project.deploy("shop"), site.lab.run("m1", "shoal", "doctor").stdout
+    finally:
+        site.lab.kill("w1", signal.SIGCONT)
+    assert summary.count("the firewall could not be checked on w1 (") == 1
+    assert "warning  ports: the firewall could not be checked on w1 (" in findings
 
 
 def test_forward_rules_that_name_an_interface_still_apply(site):

@@ -31,7 +31,6 @@ from worker.engine.networks.dns.resolver import EmbeddedResolver
 from worker.engine.networks.dns.resolvwatch import ResolverFiles
 from worker.engine.networks.firewall.gaterules import HostPort
 from worker.engine.networks.firewall.nodeaddresses import NodeAddresses
-from worker.engine.networks.firewall.report import FirewallReport
 from worker.engine.networks.firewall.rules import ANY, table_name
 from worker.engine.networks.httpproxy import logfiles, pagerequest
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
@@ -138,7 +137,6 @@ class NetworkController:
             self._overlays, self._mesh, self._kernel.rules, self._administration.repair_bridges
         )
         self._node_addresses = NodeAddresses(data_root / "node-addresses", self._kernel.rules.gate)
-        self._firewall_report = FirewallReport(self._kernel.rules.gate)
         self.wireguard = WireGuard(data_root, self._kernel.rules, self._config.peer_port)
         self._data_plane.on_disturbance = self.wireguard.check_now
         self.leave_load_balancers = self._data_plane.leave_load_balancers
@@ -297,7 +295,7 @@ class NetworkController:
         }
         for number, _, protocol in (name.partition("/") for name in mesh_ports):
             ports.add(HostPort(protocol, ANY, int(number)))
-        return await self._firewall_report.describe(ports.union(self._mesh.host_ports()))
+        return await self._kernel.rules.report.describe(ports.union(self._mesh.host_ports()))
 
     @property
     def lag(self) -> int:

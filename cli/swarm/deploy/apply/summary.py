@@ -76,6 +76,8 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, waits: boo
                 rows += part()
         if proxy_ports := {_name_port_of(subject) for subject, _ in rows if "://" in subject}:
             rows += [("routes", line) for line in firewalls.describe_filtered(read_firewalls(), proxy_ports)]
+        if ports or proxy_ports:
+            rows += [("firewall", line) for line in firewalls.describe_nodes(read_firewalls())]
     return rows
 
 
@@ -183,7 +185,8 @@ def _describe_certificate(certificate: CertificateReport) -> str:
 def _published_ports(client: Client, service: str, read_firewalls: Callable[[], list[NodeFirewall]]) -> list[Row]:
     view = client.get(service_path(service), ServiceView)
     names = {f"{port.get('PublishedPort', 0)}/{port.get('Protocol', 'tcp')}" for port in view.endpoint.ports or ()}
-    return [*_describe_ports(view), *((service, line) for line in firewalls.describe(read_firewalls(), names))]
+    filtered = firewalls.describe_filtered(read_firewalls(), names)
+    return [*_describe_ports(view), *((service, line) for line in filtered)]
 
 
 def _describe_ports(view: ServiceView) -> Iterator[tuple[str, str]]:

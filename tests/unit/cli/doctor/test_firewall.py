@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from cli.host.doctor.findings import Level
-from cli.host.doctor.firewall import BaseChain, diagnose, ingress_endpoints, names_tunnel, ports_named
+from cli.host.doctor.firewall import BaseChain, diagnose, names_tunnel, ports_named
 from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, Chain, ForeignChain
+from worker.engine.networks.firewall.forwardchains import parse_base_chains
 
 THEIRS = ForeignChain("inet", "filter", "forward")
 
@@ -38,7 +39,7 @@ def test_wireguard_needs_a_rule_for_its_link(link: str, level: Level) -> None:
 
 def test_filter_chains_of_other_programs_are_found() -> None:
     plain = {"chain": {"family": "inet", "table": "filter", "name": "helper"}}
-    found = ingress_endpoints(
+    found = parse_base_chains(
         listing(chain("filter"), chain("shoal_1234"), chain("x", "output"), chain("y", type="nat"), plain)
     )
     assert found == [(THEIRS, "forward")]

@@ -21,6 +21,7 @@ from worker.engine.networks.firewall import foreignrules, rules
 from worker.engine.networks.firewall.foreign import Firewalls, outward_bridges
 from worker.engine.networks.firewall.gate import CONTAINERS, Gate
 from worker.engine.networks.firewall.gaterules import HostPort
+from worker.engine.networks.firewall.report import FirewallReport
 from worker.engine.networks.firewall.rules import IPV4, IPV6, Element, Family
 from worker.engine.networks.firewall.watch import Change
 from worker.engine.networks.kernel import links6, sysctls
@@ -72,6 +73,7 @@ class HostRules:
         self._pool = Pool("rules", 1)
         self._firewalls = Firewalls(foreignrules.own_chain_name(table), self._nft, self._pool)
         self.gate = Gate(table, self._nft, self._pool, is_enabled=not bypass_firewall)
+        self.report = FirewallReport(self.gate, self._nft)
         self._families: tuple[Family, ...] = (IPV4,)
         """Families with a table. A new daemon finds a table for IPv6 by its records and notes: only a daemon with a
         record of an IPv6 network has written such a table."""

@@ -7,16 +7,18 @@ from collections.abc import Collection
 
 from api.errors import Internal
 from api.types.firewall import FilteredPort, NodeFirewall
-from worker.engine.networks.firewall import firewalld, inputchains, trial
+from worker.engine.networks.firewall import firewalld, forwardchains, inputchains, trial
 from worker.engine.networks.firewall.gate import Gate
 from worker.engine.networks.firewall.gaterules import HostPort
+from worker.engine.networks.kernel.nft import Nft
 
 
 class FirewallReport:
     """One per daemon."""
 
-    def __init__(self, gate: Gate) -> None:
+    def __init__(self, gate: Gate, nft: Nft) -> None:
         self._gate = gate
+        self._nft = nft
         self._lock = asyncio.Lock()
 
     async def describe(self, ports: Collection[HostPort]) -> NodeFirewall:
@@ -26,8 +28,11 @@ class FirewallReport:
             await gate.check()  # the user may have just turned the firewall on
             if gate.error:
                 return NodeFirewall(error=gate.error)
-            if not (gate.firewall and ports):
+            if not ports:
                 return NodeFirewall()
+            dropping_chains = await forwardchains.find_dropping(self._nft)
+            if not gate.firewall:
+                return NodeFirewall(dropping_chains=dropping_chains)
             try:
                 links = await asyncio.to_thread(trial.find_filtered, gate.trial_table, ports, gate.outside)
             except OSError as error:
@@ -39,5 +44,6 @@ class FirewallReport:
             filtered=[
                 FilteredPort(port=name, command=inputchains.command_to_open(firewall, name, zone))
                 for name, zone in by_name.items()
-            ]
+            ],
+            dropping_chains=dropping_chains,
         )
