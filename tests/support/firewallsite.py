@@ -20,6 +20,7 @@ from tests.support.waiting import DEADLINE_S, until
 PROGRAM, CONTAINER, CONTAINER6, HOST_MODE, MESH_HERE, MESH_THERE = PORTS = (7000, 7001, 7002, 7003, 7004, 7005)
 ADDRESS6 = {"m1": "fd00:99::1", "w1": "fd00:99::2", STRANGER: "fd00:99::3"}
 WAIT_S = 2
+_CURL = ("curl", "-sS", "--fail-with-body", "--unix-socket", "/run/shoal/shoal.sock")
 
 
 class PinnedDocker(Docker):
@@ -84,7 +85,14 @@ class Site:
         return {key: seen for key, seen in self.without_firewall.items() if key[1] in ports and key[2] in protocols}
 
     def get(self, path: str):
-        return json.loads(self.shell("m1", "curl", "-sf", "--unix-socket", "/run/shoal/shoal.sock", f"http://d{path}"))
+        return json.loads(self.shell("m1", *_CURL, f"http://d{path}"))
+
+    def print_firewall(self) -> None:
+        """For the report of a failure, before the firewall is turned off."""
+        print(self.admin("tail -n 40 /var/log/firewalld || true; nft list ruleset"))
+
+    def is_in_zone(self) -> bool:
+        return "shoal0" in self.admin("firewall-cmd --zone=shoal --list-interfaces || true")
 
     def has_gate(self) -> bool:
         return "_firewall" in self.admin("nft list tables")
@@ -131,8 +139,11 @@ def check_like_a_program(site: Site, name: str) -> None:
     published = [target for target in site.ipv4 if target[1] != PROGRAM]
     before = [site.ask(published, **client) for client in inside]
     assert all(before)
-    site.admin(FIREWALLS[name].turn_on)
     try:
+        site.admin(FIREWALLS[name].turn_on)
+        if name == "firewalld":
+            # The daemon reloads it once, to add its zone. That discards runtime rules, and delays the report's request.
+            until(site.is_in_zone, what="the daemon's zone", timeout_s=site.deadline_s, interval_s=1)
         site.expect({})
         for client, wanted in zip(inside, before, strict=True):
             site.expect(wanted, published, **client)
@@ -146,6 +157,9 @@ def check_like_a_program(site: Site, name: str) -> None:
         site.allow(name)
         site.expect(site.without_firewall)
         assert site.get("/debug/firewall")["Filtered"] == []
+    except BaseException:  # also the test's timeout
+        site.print_firewall()
+        raise
     finally:
         site.admin(FIREWALLS[name].turn_off)
 
