@@ -92,10 +92,10 @@ def files(before):
 
 SMOOTH = {
     "nginx, two replicas": Row(behind_nginx(django(TWO), ROUTE)),
-    "nginx, start-first": Row(behind_nginx(django(START_FIRST), ROUTE)),
+    "nginx, one replica": Row(behind_nginx(django(), ROUTE)),
     "nginx with a port, start-first": Row(behind_nginx(django(START_FIRST), PORT_80)),
     "nginx, a check and two replicas": Row(behind_nginx(django(CHECK, TWO), ROUTE)),
-    "nginx, a check and start-first": Row(behind_nginx(django(CHECK, START_FIRST), ROUTE)),
+    "nginx, one replica with a check": Row(behind_nginx(django(CHECK), ROUTE)),
     "keepalive to gunicorn": pooled(django(CHECK, START_FIRST)),
     "keepalive to Node": pooled(node(CHECK, START_FIRST, env(GRACEFUL=1))),
     "keepalive to Node without a handler": pooled(node(CHECK, START_FIRST)),
@@ -122,9 +122,7 @@ SMOOTH = {
 """No request fails."""
 
 ANNOUNCED = {
-    "nginx, one replica": Row(behind_nginx(django(), ROUTE), prints=(OUTAGE, "order: start-first")),
-    "nginx with a port, one replica": Row(behind_nginx(django(), PORT_80), prints=(OUTAGE,)),
-    "nginx, one replica with a check": Row(behind_nginx(django(CHECK), ROUTE), prints=(OUTAGE,)),
+    "nginx with a port, one replica": Row(behind_nginx(django(), PORT_80), prints=(OUTAGE, "order: start-first")),
     "php-fpm with a shared volume": Row(php_site(), prints=(OUTAGE,)),
     "collectstatic, one replica": collected(prints=(OUTAGE,)),
     "a program that outlasts its stop period": Row(
@@ -138,10 +136,6 @@ BROKEN = {
     "wrong ALLOWED_HOSTS": Row(app(ROUTE), {"app": env(ALLOWED_HOSTS="other.test")}, ("400 Bad Request",)),
     "an empty document root": Row(files(BUILD), files("mkdir /www"), ("403 Forbidden",)),
     "a missing document root": Row(files(BUILD), files("true"), ("404 Not Found",), ("--atomic",)),
-    "a redirect loop": Row(
-        app(ROUTE, label("http.tls", "internal")), {"app": env(SECURE_SSL_REDIRECT=1)}, ("more than 5 redirects",)
-    ),
-    "a redirect to a missing page": Row(app(ROUTE), {"app": env(REDIRECT="/login", STATUS=404)}, ("and then 404",)),
     "500 behind a port": Row(app(DECLARED_PORT), {"app": env(STATUS=500)}, ("500 Internal",)),
     "502 through nginx with a port": Row(behind_nginx(django(CHECK), PORT_80), LOOPBACK, ("502 Bad Gateway",)),
     "a worker that crashes after 7 s": with_worker(
@@ -174,9 +168,7 @@ BRIEF = {
     "php-fpm with a wrong password": Row(php_site(), {"app": env(PASSWORD="wrong")}, ("refuses the password",)),
     "500 behind nginx": Row(behind_nginx(django(), ROUTE), GIVES_500),
     "500 behind nginx, with a check": Row(behind_nginx(django(PORT_CHECK), ROUTE), GIVES_500),
-    "500 behind nginx, with a check and start-first": Row(
-        behind_nginx(django(PORT_CHECK, START_FIRST), ROUTE), GIVES_500
-    ),
+    "500 behind a password, with a volume": Row(app(ROUTE, PASSWORD, SHARED_FILES), GIVES_500, ("its access rule",)),
     "500 on a route with a volume and a check": Row(app(ROUTE, SHARED_FILES, PORT_CHECK), GIVES_500),
 }
 """As `BROKEN`, and visitors get errors for a limited time."""
@@ -185,6 +177,11 @@ HELD = {
     "500 on a route": Row(app(ROUTE), GIVES_500, ("500",)),
     "500 on a route with a check": Row(app(ROUTE, PORT_CHECK), GIVES_500, ("500",)),
     "500 behind a password": Row(app(ROUTE, PASSWORD), GIVES_500, ("500",)),
+    "503 on a route": Row(app(ROUTE), {"app": env(STATUS=503)}, ("503", "start_period", "stop-first")),
+    "a redirect loop": Row(
+        app(ROUTE, label("http.tls", "internal")), {"app": env(SECURE_SSL_REDIRECT=1)}, ("a redirect loop",)
+    ),
+    "a redirect to a missing page": Row(app(ROUTE), {"app": env(REDIRECT="/login", STATUS=404)}, ("404 Not Found",)),
 }
 """As `BROKEN`, and no request fails."""
 
