@@ -161,7 +161,9 @@ _DEPLOYMENTS: Final = (
     "because it has writable data and another image, which may have upgraded the files",
     "because its failure_action is pause|because its failure_action is continue|because its update has not ended",
     "{name}: was not restored|because none of its tasks has failed|because its restoration has failed",
+    "{url} replaces a name that worked, and {n} s after the deployment|{name}: no replica of the new version has run",
     *(f"{status.value} {status.phrase}" for status in HTTPStatus),
+    *(f"{{url}} gives {status.value} {status.phrase}" for status in HTTPStatus if status.value >= 500),
 )
 """These are in the record of a failed revision."""
 _NODES: Final = (

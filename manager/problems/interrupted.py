@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from api.rules import httplabels
+from api.rules.descriptions import hide_quotation
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service, SwarmNetwork
 from api.types.overview import Problem
@@ -38,11 +39,11 @@ def _may_be_reported(revision: StackRevision) -> bool:
 
 
 def _describe_failure(last: StackRevision) -> Problem:
-    """Only Shoal's own words go into an alert, because the whole reason can quote a program's output."""
+    """Only Shoal's own words go into an alert, because a stack's certificate may have recorded the reason."""
     restored = ", and has restored the stack" if last.result is Result.REVERTED else ""
     why = f"its client had gone, so the leader has checked revision {last.number}{restored}"
     if last.failure is not None and last.failure.public_reason[1:]:
-        why += f". {last.failure.public_reason[1]}"
+        why += f". {hide_quotation(last.failure.public_reason[1])}"
     hint = f"read the reason with shoal history {last.stack} {last.number}, and deploy a fix"
     if last.result is not Result.REVERTED:
         hint += f", or run shoal rollback {last.stack}"

@@ -14,7 +14,7 @@ import msgspec
 
 from api.rules import httplabels, pagestatus
 from api.rules.pagestatus import describe_status
-from api.types.readiness import NO_RESPONSE, PortResponse, UrlResponse
+from api.types.readiness import PortResponse, UrlResponse
 from api.types.swarm import ServiceSpec
 
 
@@ -39,8 +39,8 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
     """Compared with its earlier response."""
     has_server_error: bool = False
     """It is broken whatever it gave before."""
-    is_silent: bool = False
-    """A request to a port or a task has got no response in time."""
+    is_requested: bool = True
+    """False for a wildcard, and for a route whose port is known to be closed."""
     state: str = ""
     host: str = ""
     """Empty for a port."""
@@ -54,7 +54,7 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_program_error(self) -> bool:
-        return (self.has_server_error or not self.works) and pagestatus.is_from_program(self.status)
+        return not self.works and pagestatus.is_from_program(self.status)
 
 
 def judge_url(response: UrlResponse, service: str, *, was_page: bool) -> Address:
@@ -73,7 +73,8 @@ def judge_url(response: UrlResponse, service: str, *, was_page: bool) -> Address
         name=response.url,
         service=service,
         redirected_by=redirected_by,
-        works=responds and not has_lost_page,
+        works=responds and not has_lost_page and not has_server_error,
+        is_requested=bool(response.status) or response.has_failed,
         has_server_error=has_server_error,
         state=describe_result(response),
         host=response.host,
@@ -89,7 +90,6 @@ def judge_task(response: UrlResponse, service: str, status: int) -> Address:
         name=f"{response.url} (behind its access rule)",
         service=service,
         works=not pagestatus.is_server_error(status),
-        is_silent=status == NO_RESPONSE,
         state=pagestatus.describe_page(status),
         host=response.host,
         status=status,
@@ -104,9 +104,8 @@ def judge_port(response: PortResponse, service: str, *, was_http: bool) -> Addre
     return Address(
         name=name_port(response.port),
         service=service,
-        works=not (was_http and is_error),
+        works=not has_server_error and not (was_http and response.is_timeout),
         has_server_error=has_server_error,
-        is_silent=response.is_timeout,
         state=describe_status(response.status) if response.status else state,
         status=response.status,
         good_status=0 if is_error else response.status,

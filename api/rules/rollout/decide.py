@@ -135,12 +135,13 @@ class _Decision:
     def __init__(self, state: DeploymentState, seen: Observations, now: float) -> None:
         self._state, self._seen, self._now = state, seen, now
         self._terms, self._facts = state.terms, state.terms.services
+        self._is_read_back = seen.has_read_all and state.stage is Stage.ROLLOUT and self._is_all_finished()
 
     def choose_step(self) -> Step:
         state = self._state
+        self._record_progress()
         if state.stage in (Stage.RESTORATION, Stage.RECHECK):
             return self._check_after_restoration()
-        self._record_progress()
         if self._seen.error is not None:
             return self._fail([self._seen.error], spared=self._list_migrating())
         if self._list_in_phase(Phase.FAILED, Phase.ROLLING_BACK):
@@ -170,11 +171,11 @@ class _Decision:
         if state.stage is not Stage.RECHECK:
             has_timed_out = is_late or (state.stage is Stage.ADDRESSES and self._now > state.deadline)
             state.deadline = self._now + (0 if has_timed_out else self._terms.timeout_s)
-        state.stage = Stage.RESTORATION
+        state.stage, state.returning = Stage.RESTORATION, frozenset(returning).difference(spared)
         passed = {name for name in self._list_in_phase(Phase.DONE) if not self._has_crashed(name)}
         left = [Reason(Code.LEFT_RUNNING, {"service": name}) for name in sorted(spared) if not self._facts[name].is_new]
         restoration = Restoration(
-            returning=sorted(set(returning).difference(spared)),
+            returning=sorted(state.returning),
             left_starting=sorted(spared),
             serving=sorted(name for name, service in state.services.items() if service.running),
             ready=sorted(passed),
@@ -194,11 +195,10 @@ class _Decision:
         if self._seen.has_read_all:
             state.read_at = self._now
         # A finished service keeps its phase until all are read back, so that its excused crashes fail nothing.
-        is_read_back = self._seen.has_read_all and state.stage is Stage.ROLLOUT and self._is_all_finished()
         for name, seen in self._seen.services.items():
             first = ServiceState(sent_at=self._now, since=self._now, needs_watch=self._facts[name].may_be_worker)
             service = state.services.setdefault(name, first)
-            if service.is_finished and not is_read_back:
+            if service.is_finished and not self._is_read_back:
                 continue
             if seen.is_awaited:
                 self._record_awaited(service, self._facts[name], seen)
@@ -256,7 +256,7 @@ class _Decision:
         state = self._state
         if self._is_all_finished() and not self._list_in_phase(Phase.FAILED):
             # A service that was ready early may have failed, or been changed, since.
-            if not self._seen.has_read_all:
+            if not self._is_read_back:
                 return Wait(reads_all=True)
             state.stage, state.deadline = Stage.WORKERS, self._now + min(self._terms.timeout_s, WORKERS_MAX_S)
             return self._watch_workers()
@@ -373,10 +373,10 @@ class _Decision:
         if remaining_s > 0 and self._now <= state.deadline:
             return self._wait_beside_watch(min(READ_S, remaining_s), remaining_s)
         # An address that has worked with the new version gets its whole time for a later error.
-        state.since = {name: self._now for name in state.streaks if name not in (state.pending or ())}
+        state.since = {name: self._now for name in state.passes if name not in (state.pending or ())}
         state.live_at = self._now if state.live_at is None else min(state.live_at, self._now)
         state.stage, state.deadline = Stage.ADDRESSES, self._now + self._terms.timeout_s
-        state.pending, state.streaks = None if self._terms.tries_addresses else {}, {}
+        state.begin_tries()
         return Complete()
 
     # --- addresses --------------------------------------------------------------------------------------------
@@ -390,9 +390,10 @@ class _Decision:
         if is_live and self._terms.judges_early:
             live_at = max([state.live_at or self._now, *map(self._find_end_of_old_traffic, state.services)])
         if live_at != state.live_at:
-            state.live_at, state.pending, state.streaks = live_at, None, {}
+            state.live_at = live_at
+            state.begin_tries()
         is_due = live_at is not None and then >= max(live_at, state.next_try_at, state.silent_until)
-        is_needed = bool(self._list_broken()) or (watch_s > RESPONSE_S and state.pending != {})
+        is_needed = bool(self._state.broken) or (watch_s > RESPONSE_S and state.pending != {})
         counts_crashes = any(self._facts[name].counts_crashes for name in state.services)
         return Wait(
             pause_s=pause_s,
@@ -413,11 +414,12 @@ class _Decision:
         for address in tried:
             if (state.pending is not None and address.name not in state.pending) or not self._is_judged(address):
                 continue
-            is_compared, streak = self._is_compared(address), state.streaks.get(address.name, 0)
+            name, is_compared = address.name, self._is_compared(address)
             has_passed = address.works if is_compared else not address.has_server_error
-            state.streaks[address.name] = streak = max(streak, 0) + 1 if has_passed else min(streak, 0) - 1
-            if streak < (PASSES if is_compared else 1):
-                pending[address.name] = address
+            state.passes[name] = state.passes.get(name, 0) + 1 if has_passed else 0
+            state.failures[name] = state.failures.get(name, 0) + (not has_passed)
+            if state.passes[name] < (PASSES if is_compared else 1):
+                pending[name] = address
         state.pending, state.next_try_at = pending, self._now + RETRY_S
 
     def _is_compared(self, address: Address) -> bool:
@@ -436,16 +438,13 @@ class _Decision:
         is_required = (is_checked or address.name in terms.unrepaired) and self._state.stage is not Stage.RECHECK
         return self._is_compared(address) or is_required
 
-    def _list_broken(self) -> list[Address]:
-        return [address for name, address in (self._state.pending or {}).items() if self._state.streaks[name] < 0]
-
     def _find_broken_addresses(self) -> Fail | None:
         """Fails once an address that worked has had its time."""
         self._watch_writers()
         if self._seen.addresses is None or self._state.live_at is None:
             return None
         self._record_addresses(self._seen.addresses)
-        broken = list(filter(self._is_compared, self._list_broken()))
+        broken = list(filter(self._is_compared, self._state.broken))
         returning = choose_returning(self._terms, self._state.restorable, self._list_owners(broken))
         overdue = next((address for address in broken if self._is_overdue(address, returning)), None)
         if overdue is None or (self._state.stage is Stage.RECHECK and not returning):
@@ -482,7 +481,7 @@ class _Decision:
     def _is_overdue(self, address: Address, returning: Collection[str] = ()) -> bool:
         """Whether nothing excuses the errors of a broken address any more. One bad response proves nothing."""
         state = self._state
-        if state.streaks[address.name] > -pagestatus.TRIES:
+        if state.failures[address.name] < pagestatus.TRIES:
             return False
         if self._is_out_of_time():
             return True
@@ -524,7 +523,9 @@ class _Decision:
         has_failed = name in self._list_in_phase(Phase.FAILED) or (
             name in self._state.services and self._has_crashed(name)
         )
-        if not facts.is_suspect or (has_failed and name in self._state.restorable):
+        # A version that has failed is not waited for, unless it may be recovering or migrating its data.
+        is_given_up = has_failed and name in self._state.restorable and (facts.is_new or not facts.has_data)
+        if not facts.is_suspect or is_given_up:
             return False
         if name == address.service:
             is_server = not address.is_program_error
@@ -544,7 +545,7 @@ class _Decision:
 
     def _wait_for_addresses(self) -> Wait:
         state = self._state
-        pause_s = RETRY_S if self._list_broken() else PASS_PAUSE_S if state.pending else 0.0
+        pause_s = RETRY_S if state.broken or state.writers else PASS_PAUSE_S if state.pending else 0.0
         reads_all = state.stage is Stage.ADDRESSES and self._now + pause_s - state.read_at >= READ_S
         return Wait(pause_s=pause_s, reads_all=reads_all and self._counts_crashes(), tries_addresses=not state.writers)
 
@@ -552,7 +553,9 @@ class _Decision:
         return any(self._facts[name].counts_crashes for name in self._state.services)
 
     def _conclude(self) -> Step:
-        pending, broken = self._state.pending, self._list_broken()
+        pending, broken = self._state.pending, self._state.broken
+        if pending is None and not self._terms.tries_addresses:
+            pending = {}
         if pending is None or len(broken) < len(pending) or any(map(self._is_compared, broken)):
             return self._wait_for_addresses()
         if not all(map(self._is_overdue, broken)):
@@ -574,13 +577,14 @@ class _Decision:
         """Whatever has failed, the addresses that worked are tried again. If one stays broken, more services return."""
         state, seen, terms = self._state, self._seen, self._terms
         if state.stage is Stage.RESTORATION:
+            restorable = seen.restorable - state.returning
             # The return of a worker repairs no address, so the time for errors runs on.
-            may_repair = not all(map(self._is_worker, state.restorable - seen.restorable))
+            may_repair = not all(map(self._is_worker, state.restorable - restorable))
             state.since = (
-                {} if may_repair else {address.name: self._find_start(address) for address in self._list_broken()}
+                {} if may_repair else {address.name: self._find_start(address) for address in self._state.broken}
             )
-            state.stage, state.restorable = Stage.RECHECK, seen.restorable
-            state.live_at, state.pending, state.streaks = self._now, None, {}
+            state.stage, state.restorable, state.live_at = Stage.RECHECK, restorable, self._now
+            state.begin_tries()
             state.writers, state.silent_until = frozenset(), 0.0
             # An earlier version without a health check may still be starting.
             state.reports_at = self._now + (pagestatus.ERROR_S if seen.has_restored else 0)
@@ -591,7 +595,7 @@ class _Decision:
             state.still_broken = [address for address in failing if address.name in terms.broken_before]
         if failure := self._find_broken_addresses():
             return failure
-        broken = self._list_broken()
+        broken = self._state.broken
         if state.pending == {}:
             return self._report([])
         can_restore = choose_returning(terms, state.restorable, self._list_owners(broken))
@@ -599,7 +603,7 @@ class _Decision:
         if (
             is_settled
             and seen.addresses is not None
-            and any(state.streaks[address.name] <= -pagestatus.TRIES for address in broken)
+            and any(state.failures[address.name] >= pagestatus.TRIES for address in broken)
         ):
             return self._report(broken)
         return self._wait_for_addresses()

@@ -36,6 +36,7 @@ class Code(enum.Enum):
     STILL_STARTING = "it is still starting"
     CHANGED_BY_OTHERS = "another command has changed it"
     LEFT_DATA = "its earlier data lacks what it has written since"
+    NEEDED = "a service that was not restored depends on it"
     RESTORATION_FAILED = "its restoration has failed"
 
 

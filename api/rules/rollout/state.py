@@ -130,8 +130,10 @@ class DeploymentState(msgspec.Struct, kw_only=True):
     """From when only the new version has traffic."""
     pending: dict[str, Address] | None = None
     """The last try of each address that has not passed yet. None before the first try."""
-    streaks: dict[str, int] = {}
-    """By address, how many tries in a row have passed. Negative for failed ones."""
+    passes: dict[str, int] = {}
+    """By address, its last tries that have passed in a row."""
+    failures: dict[str, int] = {}
+    """By address, all its failed tries, so that errors which alternate with good responses count too."""
     since: dict[str, float] = {}
     """For an address whose time for errors does not begin at `live_at`."""
     next_try_at: float = 0.0
@@ -142,11 +144,21 @@ class DeploymentState(msgspec.Struct, kw_only=True):
     """Those of `Terms.broken_before` that still failed after a restoration."""
     reports_at: float = 0.0
     """Until then, a restored version may be starting."""
+    returning: frozenset[str] = frozenset()
+    """Those of the last failure. None returns twice, so the restorations end."""
+
+    @property
+    def broken(self) -> list[Address]:
+        """The pending addresses whose last try has failed."""
+        return [address for name, address in (self.pending or {}).items() if not self.passes[name]]
+
+    def begin_tries(self) -> None:
+        self.pending, self.passes, self.failures = None, {}, {}
 
     def copy(self) -> DeploymentState:
         """Shares only the values that are never changed in place."""
         services = {name: copy.copy(service) for name, service in self.services.items()}
-        return msgspec.structs.replace(self, services=services, streaks=dict(self.streaks))
+        return msgspec.structs.replace(self, services=services, passes=dict(self.passes), failures=dict(self.failures))
 
 
 class Seen(msgspec.Struct, frozen=True, kw_only=True):

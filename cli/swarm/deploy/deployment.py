@@ -188,8 +188,9 @@ class Deployment:
     def explain_failure(self, driver: Driver, failure: Fail) -> list[Line]:
         what = "failed"
         if failure.is_late:
-            continues = not driver.state.terms.is_atomic and not failure.restoration.returning
-            what = f"is not ready after {driver.state.terms.timeout_s:g} s"
+            terms = driver.state.terms
+            continues = not (terms.is_atomic or terms.worked or failure.restoration.returning)
+            what = f"is not ready after {terms.timeout_s:g} s"
             what += ", and continues in the background" if continues else ""
         return [Line(f"the deployment of {self._name} {what}"), *explain(self._client, driver, failure.reasons)]
 

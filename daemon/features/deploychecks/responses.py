@@ -34,6 +34,7 @@ async def probe_urls(swarm: Swarm, request_status: RequestStatus, service: Servi
     proxies = [node for node in ready if listeners_of(view, node) is not None]
     proxy = min(proxies, key=lambda node: (node.id != own_id, node.spec.availability != "active"), default=None)
     address = "" if proxy is None else proxy.status.addr
+    reaches_tasks = proxy is not None and proxy.id == own_id  # other nodes may lack the ingress sandbox
     responses, direct = [], []
 
     async def ask_task(response: UrlResponse, task_address: str, request: PageRequest) -> None:
@@ -51,7 +52,11 @@ async def probe_urls(swarm: Swarm, request_status: RequestStatus, service: Servi
             # A request would make the proxy report the service as refusing, although no visitor uses that route.
             if destinations.is_port_closed(view, receiver, receiving_route):
                 response.error = f"port {receiving_route.backend.port} is closed"
-            elif not response.served_by and (found := choose_direct_request(view, service, route, host)):
+            elif (
+                reaches_tasks
+                and not response.served_by
+                and (found := choose_direct_request(view, service, route, host))
+            ):
                 direct.append(ask_task(response, *found))
             responses.append(response)
     checks = [PageCheck(view, service, address, response) for response in responses if not response.error]

@@ -113,6 +113,16 @@ async def a_hot_fix_stays_and_is_checked_again(user):
 
 
 @case
+async def a_first_deployment_that_was_late_is_checked_when_it_is_repeated(user):
+    web = replace(BROKEN, starts=behaviors.SETS_UP)
+    await remove_stack(user)
+    await deploy(user, web, options=["--timeout=10"], status=1)
+    await user.world.sleep(60)
+    assert LIVE_BUT_BROKEN in await deploy(user, web, status=1)
+    await deploy(user, WEB)
+
+
+@case
 async def the_leader_reports_a_first_deployment_that_is_live_but_broken(user):
     def kill_after_the_creation(command, line):
         if line.endswith("/progress"):

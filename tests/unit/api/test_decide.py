@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import cycle
 from math import inf
 
 import pytest
 from msgspec.structs import replace
 
-from api.rules.rollout.addresses import Certificate, judge_url
+from api.rules.rollout.addresses import Certificate, judge_port, judge_url
 from api.rules.rollout.decide import begin, choose_returning, decide
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.state import Ask, Complete, Fail, Observations, Question, Report, Seen, Service, Terms, Wait
 from api.types.progress import Phase, Progress
-from api.types.readiness import UrlResponse
+from api.types.readiness import PortResponse, UrlResponse
 from api.types.swarm_views import TaskView
 from base import decoding
 
@@ -110,7 +112,7 @@ def play(row):
     facts = {name: program.facts for name, program in row.programs.items()}
     state, now, verdicts, restored = begin(Terms(services=facts, **{"timeout_s": 600} | row.terms), 0), 0.0, [], set()
     seen = Observations(**row.first)
-    while now < 2000:
+    for _ in range(10_000):
         seen = replace(seen, services={name: program.observe(now) for name, program in row.programs.items()})
         state, step = decide(state, seen, now)
         if isinstance(step, Ask):
@@ -118,12 +120,15 @@ def play(row):
             seen = replace(seen, answers={**seen.answers, (step.question, step.service): answer})
         elif isinstance(step, Wait):
             now += step.pause_s
+            if not step.tries_addresses:
+                seen = Observations(has_read_all=step.reads_all)
+                continue
             status = 200 if row.culprit in restored else row.status(now) if callable(row.status) else row.status
             response = UrlResponse(url=URL, host="shop.test", status=status, final_status=status, has_failed=not status)
             address = replace(
                 judge_url(response, "web", was_page=URL in state.terms.pages), certificate=row.certificate
             )
-            seen = Observations(has_read_all=step.reads_all, addresses=[address] if step.tries_addresses else None)
+            seen = Observations(has_read_all=step.reads_all, addresses=[address])
         elif isinstance(step, Complete):
             seen = Observations()
         else:
@@ -134,6 +139,10 @@ def play(row):
             restored |= {*step.restoration.returning, *rolled_back}
             seen = Observations(restorable=state.restorable - restored, has_restored=bool(restored))
     raise AssertionError(f"no verdict after {verdicts}")
+
+
+def next_status(statuses, now):
+    return next(statuses)
 
 
 def until(end_s, status):
@@ -151,6 +160,15 @@ ROWS = {
     "a 500 has 20 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (20, 23), 500, "web"),
     "a 503 has 60 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (60, 63), 503, "web"),
     "a hang has 60 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (60, 63), 0, "web"),
+    "errors that alternate with good responses count": Row(
+        WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (20, 23), partial(next_status, cycle([200, 500])), "web"
+    ),
+    "a service that fails after its watch is found when all are read back": Row(
+        {"web": Program(runs_at=30), "api": Program(NEW, fails_at=15)},
+        {},
+        [("Fail", Code.SERVICE_FAILED), WORKS],
+        (35, 37),
+    ),
     "a lost page fails": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (20, 23), 404, "web"),
     "a new login passes": Row(WEB, WORKED, SUCCEEDS, status=401),
     "a warm-up of 40 s passes": Row(WEB, WORKED, SUCCEEDS, (40, 42), until(40, 503)),
@@ -263,6 +281,28 @@ ROWS = {
         (600, 605),
         503,
     ),
+    "a database that has crashed is not stopped during its next start": Row(
+        {"web": Program(DATABASE, crashes_at=3, listens_at=300)},
+        WORKED,
+        [("Fail", Code.CRASHED, Code.STAYS), WORKS],
+        (300, 302),
+        until(300, 502),
+    ),
+    "a backend with data that was starting at the first failure returns once it runs": Row(
+        {"web": Program(fails_at=2), "api": Program(WITH_DATA, runs_at=4)},
+        WORKED,
+        [("Fail", Code.SERVICE_FAILED, Code.LEFT_RUNNING), ("Fail", BROKEN, "api"), WORKS],
+        (22, 26),
+        500,
+        "api",
+    ),
+    "a wait for writes outlasts the watch of another service": Row(
+        {"web": Program(WITH_DATA, writes_until=100), "api": Program(replace(UPDATED, monitor_s=35))},
+        WORKED,
+        SUCCEEDS,
+        (100, 107),
+        until(100, 500),
+    ),
     "a backend that has written at its start returns once it is quiet": Row(
         WEB | {"php": Program(WITH_DATA, writes_until=60)},
         WORKED,
@@ -321,6 +361,7 @@ def test_the_verdict(row):
 def test_a_question_leaves_the_state_as_it_was():
     state = begin(Terms(services={"mail": replace(WORKER, monitor_s=0)}, timeout_s=600), 0)
     seen = Observations(services={"mail": Program(WORKER).observe(0)}, has_read_all=True)
+    state, _ = decide(state, seen, 0)
     before = state.copy()
     assert decide(state, seen, 0) == (before, Ask(Question.LISTENS, "mail"))
     assert state == before
@@ -344,3 +385,10 @@ PAUSING = replace(UPDATED, failure_action="pause")
 def test_the_services_that_return_after_a_broken_address_of_web(services, removed, expected):
     terms = Terms(services=services, timeout_s=600, removed=frozenset(removed))
     assert choose_returning(terms, {*services, *removed}, {"web"}) == expected
+
+
+def test_an_error_behind_a_redirect_or_a_port_never_counts_as_working():
+    assert not judge_url(UrlResponse(url=URL, host="", status=302, final_status=500), "web", was_page=False).works
+    assert judge_url(UrlResponse(url=URL, host="", status=302, final_status=404), "web", was_page=False).works
+    assert not judge_port(PortResponse(port=80, status=500), "web", was_http=False).works
+    assert judge_port(PortResponse(port=80, is_timeout=True), "web", was_http=False).works

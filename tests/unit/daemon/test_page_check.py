@@ -50,7 +50,8 @@ def visit(monkeypatch):
             monkeypatch.setattr(pages, "config_of", lambda view: SimpleNamespace(listeners=listeners))
             response = UrlResponse(url=listeners.origin("shop.test", tls=False), host="shop.test")
             await pages.PageCheck(view_of(services=SERVICES), SERVICES[0], "127.0.0.1", response).run()
-        assert judge_url(response, "web", was_page=False).works, "only a page that has worked can break so"
+        uncompared = judge_url(response, "web", was_page=False)
+        assert uncompared.works or uncompared.has_server_error, "only a page that has worked can break by a 4xx"
         return judge_url(response, "web", was_page=True), requests
 
     return visit

@@ -30,7 +30,7 @@ class Display:
         )
 
     def show(self, state: DeploymentState, now: float) -> None:
-        if state.stage is not Stage.RECHECK and not state.reports_at:
+        if not state.reports_at:  # a restoration has shown its own lines
             for name, writer in self._rollout.writers.items():
                 if writer:
                     self._progress.show(f"{name:<{self._width}}  waiting for {writer} to end", name)
@@ -78,7 +78,7 @@ class Display:
         return f"the {version} version is live; watching it for about {self._watch_s:.0f} s"
 
     def _describe_addresses(self, state: DeploymentState, now: float) -> str:
-        broken = [address for name, address in (state.pending or {}).items() if state.streaks[name] < 0]
+        broken = state.broken
         if not broken or state.live_at is None or state.stage is Stage.RESTORATION:
             return ""
         line = "waiting for " + ", ".join(f"{address.name} ({address.state})" for address in broken)

@@ -80,21 +80,16 @@ class Driver:
         if not self._send_ready():
             time.sleep(step.pause_s)
         addresses = self._try_addresses() if step.tries_addresses else None
-        unfinished = [
-            name for name in rollout.watches if name not in state.services or not state.services[name].is_finished
-        ]
-        if state.stage is not Stage.RECHECK:
-            is_read_back = step.reads_all and state.stage is Stage.ROLLOUT and not unfinished
+        finished = {name for name, service in state.services.items() if service.is_finished}
+        names = [name for name in rollout.watches if name not in finished]
+        is_read_back = step.reads_all and state.stage is Stage.ROLLOUT and not names
+        if state.stage is Stage.RECHECK:  # the others have been restored
+            names = [name for name in names if name in state.restorable]
+        elif step.reads_all:
             facts = state.terms.services
-            names = [
-                name
-                for name in rollout.watches
-                if is_read_back or name in unfinished or (step.reads_all and facts[name].counts_crashes)
-            ]
-            now = time.monotonic()
-            rollout.observe(
-                names, lambda name: decide.is_patient(state, rollout.seen, name, now), with_specs=is_read_back
-            )
+            names = [name for name in rollout.watches if is_read_back or name in names or facts[name].counts_crashes]
+        now = time.monotonic()
+        rollout.observe(names, lambda name: decide.is_patient(state, rollout.seen, name, now), with_specs=is_read_back)
         return Observations(has_read_all=step.reads_all, addresses=addresses)
 
     def _send_ready(self) -> bool:

@@ -58,7 +58,7 @@ def explain(client: Client, driver: Driver, reasons: Sequence[Reason]) -> list[L
         called = {name for name, seen in rollout.seen.items() if seen.has_listened or facts[name].is_new}
         lines += _describe_output(client, owners | {name for name in called if facts[name].is_suspect})
         lines.append(Line(f"If that is intended, pass {ALLOW_BROKEN}"))
-        if any(address.has_server_error for address in (driver.state.pending or {}).values()):
+        if any(address.has_server_error for address in driver.state.broken):
             lines.append(Line(WARMS_UP))
     for service in rollout.waiting:
         if writer := rollout.writers.get(service.spec.name):

@@ -78,7 +78,7 @@ def find_unsettled(history: StackHistory, changed: Sequence[ServiceSpec]) -> lis
     # However old it is, only a check that passes ends this state.
     broken = [revision for revision in history.revisions[-1:] if revision.is_live_but_broken]
     for revision in broken or _list_recent(history):
-        is_repeated = all(_is_same(spec, _find_spec(revision, spec.name)) for spec in changed)
+        is_repeated = all(has_spec(revision, spec) for spec in changed)
         if revision.is_live_but_broken and is_repeated:
             return [*unsettled, revision]
         if revision.result is not Result.INTERRUPTED and (revision.result.is_good or not is_repeated):
@@ -117,6 +117,10 @@ def _list_recent(history: StackHistory) -> list[RevisionView]:
     earliest = datetime.fromisoformat(history.lock.since) - RECENT
     revisions = reversed(history.revisions)
     return list(takewhile(lambda revision: datetime.fromisoformat(revision.time) >= earliest, revisions))
+
+
+def has_spec(revision: RevisionView, spec: ServiceSpec) -> bool:
+    return _is_same(spec, _find_spec(revision, spec.name))
 
 
 def _find_spec(revision: RevisionView, name: str) -> ServiceSpec | None:

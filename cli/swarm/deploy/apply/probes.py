@@ -95,7 +95,7 @@ class Prober:
         if spec.mode.is_job:
             return []
         addresses = [*self._try_urls(service), *self._try_ports(service, http_targets)]
-        if all(address.works and not address.has_server_error for address in addresses):
+        if all(address.works for address in addresses):
             return addresses
         report = read_report(self._client, spec.name)
         if not replicas_of(spec, None) or _has_canary(report):
@@ -147,8 +147,7 @@ class Prober:
 
 
 def _may_pass_later(address: Address) -> bool:
-    """Many files publish a port that only some settings open, and that must cost no time."""
-    is_failing = address.has_server_error or address.is_silent or (not address.works and bool(address.status))
+    is_failing = not address.works and address.is_requested
     return is_failing and not address.is_off_on_purpose and address.certificate is Certificate.PRESENT
 
 

@@ -223,7 +223,8 @@ class Recovery:
         needed = with_dependencies(self._plan.stack, exempt & self._failed.submitted.keys())
         for name in sorted((needed & current.keys()) - self._plan.current.keys() - exempt):
             exempt.add(name)
-            report[name] = [Line(f"{name}: was not removed, because a service that was not restored depends on it")]
+            self.left[name] = Code.NEEDED
+            report[name] = [Line(f"{name}: was not removed, because {Code.NEEDED.value}")]
         specs = self._specs_of(before, self._plan.current.keys() - exempt)
         restore = self._planner.plan_return(specs, current, scaled, exempt, is_restore=True)
         wait_for_jobs(self._client, restore, self._options.timeout)

@@ -15,6 +15,7 @@ from api.types.stacks import Result, RevisionView
 from api.types.swarm import MONITOR_NS, ServiceSpec, UpdateConfig
 from api.types.volumelocations import SHARE_LABEL
 from base.clock import NS
+from cli.swarm.deploy.apply.interruptions import has_spec
 from cli.swarm.deploy.model import IMAGE_ID, mounts_of
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job
@@ -51,13 +52,18 @@ class Scope:
         planned = {name for revision in self._compared for name in revision.planned}
         continued = {name for revision in interrupted for name in revision.planned}
         self._inherited = planned & (selected | continued) & plan.current.keys()
-        unproven = [revision for revision in repeated if revision.result is not Result.FAILED]
-        self._unproven = selected & {name for revision in unproven for name in revision.planned}
         self._unrepaired = frozenset(name for revision in repeated if revision.failure for name in revision.addresses)
         gone = {spec.name for spec in earlier if spec.name in planned} - plan.current.keys() - plan.changed
         self._removed = frozenset({*plan.removed_names, *gone})
         self._specs = {name: plan.current[name].spec for name in self._inherited}
         self._specs |= {service.spec.name: plan.spec(service) for service in plan.stack.services}
+        # After a failure, only a service that has kept its new version lacks the evidence.
+        self._unproven = {
+            name
+            for revision in repeated
+            for name in selected.intersection(revision.planned)
+            if revision.result is not Result.FAILED or has_spec(revision, self._specs[name])
+        }
 
     @property
     def compares_addresses(self) -> bool:

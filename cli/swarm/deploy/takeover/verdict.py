@@ -141,8 +141,8 @@ class _Verdict:
             self._lock.finish(ResultBody(result=Result.FAILED, addresses=state.revision.addresses, failure=failure))
             return
         state = AbandonedDeployment(self._client, self._order)
-        driver = self._follow(state, (), self._options.timeout)
-        driver.state.stage = Stage.RESTORATION
+        driver = self._follow(state, state.extent.sent, self._options.timeout)
+        driver.state.stage, driver.state.returning = Stage.RESTORATION, frozenset(known.returning or ())
         self._restore(state, driver, Fail(reasons=(), restoration=known, addresses=state.revision.addresses), cause)
 
     def _restore(self, state: AbandonedDeployment, driver: Driver, failure: Fail, cause: Sequence[Line]) -> None:
