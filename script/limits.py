@@ -180,7 +180,7 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("the delay before a failed backup is retried", "manager.volumes.backups.RETRY_NS", nanoseconds),
         Limit(
             "the delay before a failed check of a repository is retried",
-            "manager.volumes.backups.CHECK_RETRY_NS",
+            "manager.volumes.repositorychecks.CHECK_RETRY_NS",
             nanoseconds,
         ),
         Limit(

@@ -37,6 +37,18 @@ def can_cover_mount(spec: ServiceSpec, mount: Mount) -> bool:
     return _is_accepted(spec, {BACKUP: "@daily", BINDS: mount.target if mount.type == "bind" else ""})
 
 
+def can_copy_mount(spec: ServiceSpec, mount: Mount) -> bool:
+    """Whether a backup can include this mount, whatever the service's other mounts are."""
+    if spec.mode.on_each_node or spec.mode.is_job or _varies(mount.source):
+        return False
+    return mount.type == "bind" or (is_local_volume(mount) and not _has_options(mount))
+
+
+def _has_options(mount: Mount) -> bool:
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    return driver is not None and bool(driver.options)
+
+
 def with_schedule(earlier: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     """`earlier` with the present backups. It is unchanged if there are none, or if it has nothing to back up.
 
@@ -91,8 +103,7 @@ def check_volumes(spec: ServiceSpec, label: str) -> None:
             f"label {label}: the service has no named local volume (example: --mount source=data,target=/data)"
         )
     for mount in mounts:
-        driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-        if driver is not None and driver.options:
+        if _has_options(mount):
             raise InvalidArgument(
                 f"label {label}: volume {mount.source} has driver options, so its data is not in Shoal's data root"
             )

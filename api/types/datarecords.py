@@ -52,5 +52,7 @@ class DataRecord(Record, frozen=True, kw_only=True):
     """A node was down when the service's data was found to be new, so that node may have older data."""
     hostname: str = ""
     """The host name under which the first replica has written the data (`manager.data.hostnames`)."""
+    project_paths: list[str] = []
+    """The places that a deployment has found in the project's directory. Backups include them."""
     awaited_restore: bool = False
     """At its last removal, the service was still waiting for `shoal site restore` to bring back its data."""

@@ -72,10 +72,10 @@ class ScalingStep(Record, frozen=True, kw_only=True):
 
 
 class BackupStatus(Record, frozen=True, kw_only=True):
-    """The state of `shoal.backup` for one slot (`manager.volumes.backups`)."""
+    """The state of the backups of one slot (`manager.volumes.backups`)."""
 
     since: int = 0
-    """When the slot got the label."""
+    """When the slot got the label, or the default."""
     run_id: str = ""
     """Of the backup that is under way."""
     node_id: str = ""
@@ -89,6 +89,12 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     error: str = ""
     """Why the last backup failed."""
     failed_at: int = 0
+    has_copied: bool = False
+    """The last run has got as far as the local copy, so a repetition would load the node and freeze the service."""
+    served_request: int = 0
+    """The last `SiteBackup.requested_at` that a default backup has answered."""
+    left_out: list[str] = []
+    """As in the last `VolumeReport`."""
     copied_at: int = 0
     """When the run became ready for its turn at the repository; 0: not yet."""
     waiting: str = ""
@@ -105,6 +111,10 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     checked_at: int = 0
     """When the last check ended."""
     check_error: str = ""
+    damaged: bool = False
+    """A check has found damage in the repository, and none has passed since."""
+    checked_shares: int = 0
+    """As in `SiteBackup`."""
     volumes: list[str] = []
     """The slot's volumes at the last snapshot. Empty for a snapshot of an earlier release."""
     origins: dict[str, str] = {}

@@ -24,6 +24,7 @@ CLIENT_TOO_OLD = f"this client is too old for the swarm's release: upgrade shoal
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
 FIREWALL_LEVEL = 11
 """Published ports obey the node's firewall, and the node says which of them are closed."""
+DEFAULT_BACKUPS = 11
 
 
 class Need(NamedTuple):

@@ -21,6 +21,11 @@ CHECK_HINT: Final = (
     "up the state and the volumes afresh, and keep the old repository for its earlier snapshots"
 )
 """restic does not store again what it believes to have, so later backups to a damaged repository share the damage."""
+DATA_HINT: Final = (
+    "shoal site backup tries again now. For data that needs a longer freeze or more space, set the label shoal.backup; "
+    "for data that may be lost, shoal.disposable"
+)
+SET_UP_HINT: Final = "set it up with shoal site set"
 RESTORE: Final = "restore"
 PRESENT: Final = "present"
 NO_BACKUP: Final = "no backup"
@@ -58,6 +63,8 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     """When this swarm began to back up to this repository."""
     requested: int = 0
     """The number of users' requests for a backup."""
+    requested_at: int = 0
+    """When a user last asked for one. It also covers the data that the default has not backed up recently."""
     served: int = 0
     """`requested` at the start of the last run that has ended."""
     ready_at: int = 0
@@ -90,6 +97,8 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     """The one that this swarm has claimed at its last take-over (`manager.site.snapshots`)."""
     taken_over_at: int = 0
     """The scheduled runs before this time were another swarm's."""
+    removed_services: dict[str, int] = {}
+    """By the name of each service that no longer exists, how many default snapshots the last run has found."""
 
 
 class SiteRestore(Record, frozen=True, kw_only=True):
@@ -152,14 +161,20 @@ class SiteReport(Api, kw_only=True):
     error: str = ""
     check_error: str = ""
     unchecked: list[str] = []
-    """The services with their own repository, which nothing checks."""
+    """Always empty, because every repository is checked."""
+    pending_data: list[str] = []
+    """The replicas whose default backup is under way, or waits for its turn."""
+    data_error: str = ""
+    """Which default backups have failed or are overdue, and why."""
+    removed_services: dict[str, int] = {}
+    """By name, the number of default snapshots that each removed service has left."""
     missing_builds: list[str] = []
     services: int = 0
     missing_data: list[MissingData] = []
     unprotected: list[str] = []
     """The services with local data of which there is no backup."""
     scheduled: list[str] = []
-    """Those of them that have the label `shoal.backup`, and wait for their first backup."""
+    """Those of them that wait for their first backup."""
     held: list[str] = []
     """The services that wait for the rest of a restore."""
 

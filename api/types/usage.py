@@ -11,6 +11,7 @@ FINDINGS_MAX: Final = 30
 TIGHT_SHARE: Final = 0.1
 TIGHT_BYTES: Final = 5 * 2**30
 """A disk with less free space than both is nearly full."""
+FEW_INODES: Final = 50_000
 WAITS_S: Final = (2, 4, 8, 15, 30, 45, 70, 100, 150, 200, 300, 450, 600)
 """The waits of requests are rounded down to these."""
 

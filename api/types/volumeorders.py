@@ -121,6 +121,12 @@ class BackupOrder(Record, frozen=True, kw_only=True):
     """Make the local copy and report that, but do not use the repository yet."""
     check: str = ""
     """Make no snapshot: check the repository, and restore this snapshot as a trial."""
+    share: tuple[int, int] | None = None
+    """Make no snapshot: check the repository, and read this one of so many shares of it."""
+    is_default: bool = False
+    """No label has asked for it. It spares the node's disk, and has its own tag for the retention."""
+    optional: list[str] = []
+    """The volumes and binds that no label names. The node leaves out those that are no plain directories."""
 
 
 class VolumeOrders(Record, frozen=True, kw_only=True):
@@ -171,6 +177,12 @@ class VolumeReport(Record, frozen=True, kw_only=True):
     """What a backup waits for; empty once it goes on."""
     checked: bool = False
     """Checksums confirm the standby copy."""
+    has_copied: bool = False
+    """A backup has got as far as its local copy."""
+    left_out: list[str] = []
+    """Of `BackupOrder.optional`."""
+    damaged: bool = False
+    """A check has found damage."""
 
 
 class VolumeReported(Record, frozen=True, kw_only=True):

@@ -10,6 +10,8 @@ from api.types.volumeorders import BackupOrder, Repository
 
 READ: Final = "volumes/read"
 QUERY: Final = "volumes/query"
+FILE: Final = "file"
+"""As `VolumeInfo.driver`, for a path that is a single file. A directory has `bind`."""
 
 
 class Mode(enum.StrEnum):
@@ -87,7 +89,11 @@ class Snapshot(Record, frozen=True, kw_only=True):
     origins: dict[str, str] = {}
     """By volume, which data it has (`manager.data.origins`). Empty for a snapshot of a release before 0.6.0."""
     failed: bool = False
-    """Its backup has failed, so it may not restore."""
+    """Its backup has failed, or it is damaged, so it may not restore."""
+    damaged: bool = False
+    """It needs a file of the repository in which a check has found damage."""
+    is_default: bool = False
+    """As in `BackupOrder`."""
 
 
 class RestoreOrder(Record, frozen=True, kw_only=True):
@@ -98,6 +104,8 @@ class RestoreOrder(Record, frozen=True, kw_only=True):
     """Then give the new volumes the original names, and set the existing ones aside. Only outside a swarm."""
     is_replicated: bool = False
     """The snapshot is of a member of a replicated service, so those of the other members have the same data."""
+    directory: str = ""
+    """Restore the one name to this path of the host, which must have no data, and not into a volume."""
 
 
 class Query(Record, frozen=True, kw_only=True):

@@ -114,7 +114,9 @@ def _build_parser() -> Parser:
     for verb in (backup, backups, restore):
         optional = {"nargs": "?", "default": ""} if verb is backups else {}
         verb.add_argument("name", metavar=SERVICE, help="a service, or any name for a backup without one", **optional)  # type: ignore[arg-type]
-        verb.add_argument("--repository", default="", help="a restic repository, instead of the service's labels")
+        verb.add_argument(
+            "--repository", default="", help="a restic repository, instead of the service's or the site's"
+        )
         verb.add_argument("--secret", default="", help="the swarm secret with the repository's credentials")
         verb.add_argument("--credentials", metavar="FILE", help="a file with the repository's credentials")
         verb.add_argument(
@@ -327,7 +329,10 @@ def _run_backup(client: Client, args: argparse.Namespace) -> str:
     if not backups or any(
         run.snapshot in ("", before.get(slot, BackupView()).snapshot) for slot, run in backups.items()
     ):
-        raise Unavailable(f"the backup of {args.name} ended without a snapshot, because the service has changed")
+        raise Unavailable(
+            f"the backup of {args.name} ended without a snapshot, because the service has changed or has no data "
+            "that a backup can have; shoal site lists such data"
+        )
     output.warn(*(backup.warning for backup in backups.values()))
     return "\n".join(
         f"made snapshot {backup.snapshot} of {slot}; it was frozen for {backup.freeze_seconds:.2f} s"
@@ -360,7 +365,9 @@ def _is_new_run(now: BackupView, before: BackupView | None) -> bool:
 def _backups_by_slot(listing: SwarmVolumes) -> dict[str, BackupView]:
     backups: dict[str, BackupView] = {}
     for row in listing.volumes:
-        backups |= row.backups or {}
+        for slot, backup in (row.backups or {}).items():
+            if backup.snapshot or slot not in backups:  # a backup may have left out one of the slot's volumes
+                backups[slot] = backup
     return backups
 
 

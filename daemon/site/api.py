@@ -50,7 +50,7 @@ class SiteApi:
         self._restoring = restoring
 
     async def report(self) -> SiteReport:
-        return report(await self._manager.current_view())
+        return report(await self._manager.current_view(), self._manager.store.clock.now_ns())
 
     async def configure(self, body: SiteSettingsBody) -> None:
         """Stores only settings with which the repository has opened."""

@@ -19,6 +19,7 @@ from api.errors import Conflict, OutOfSequence, ShoalError, Unavailable
 from api.rules.logins import without_logins
 from api.types.objects import Service
 from api.types.site import SiteBackup
+from api.types.volumepeers import Snapshot
 from base.supervise import run_alongside
 from daemon.site import state
 from daemon.site.host import Host, check_blob
@@ -147,7 +148,9 @@ class SiteBackups:
         listed = await repository.site_snapshots()
         if other := snapshots.find_replacing_swarm(listed, cluster.id, backup.ancestors, backup.term):
             return RunResult(replaced_by=other)
-        await self._drop_lost_snapshots(repository, backup)
+        of_volumes = await self._list_and_drop_lost(repository, backup)
+        present = {service.spec.name for service in view.all(Service)}
+        removed = snapshots.count_removed(of_volumes, [cluster.id, *backup.ancestors], present)
         services = contents.restored_services(view)
         async with self._host.directory("backup") as directory:
             (directory / BLOBS).mkdir()
@@ -176,6 +179,7 @@ class SiteBackups:
         missing = [service for service in services if not set(contents.needed_builds(view, service)).issubset(builds)]
         names = tuple(sorted(service.spec.name for service in missing))
         result = RunResult(snapshot=snapshot, taken_at=now, digest=contents.compute_digest(view), missing_builds=names)
+        result = result._replace(removed_services=removed)
         if not schedule.is_check_due(backup, now):
             return result
         try:
@@ -193,13 +197,13 @@ class SiteBackups:
             return result._replace(checked=True, retention_error=_format_error(error))
         return result._replace(checked=True)
 
-    async def _drop_lost_snapshots(self, repository: SiteRepository, backup: SiteBackup) -> None:
-        """A snapshot that was removed, or is in the site's last repository, must not count as a volume's backup."""
+    async def _list_and_drop_lost(self, repository: SiteRepository, backup: SiteBackup) -> list[Snapshot]:
+        """Return the snapshots of volumes. One that was removed, or is in the site's last repository, must not count
+        as a volume's backup."""
         # Before the listing, which may lack a snapshot that is recorded later.
         recorded = {service.id: snapshots_in_site(service) for service in self._store.view().all(Service)}
-        if not any(recorded.values()):
-            return
-        present = {snapshot.id[:8] for snapshot in await repository.snapshots()}
+        listed = await repository.snapshots()
+        present = {snapshot.id[:8] for snapshot in listed}
 
         def drop(service_id: str, lost: set[str], batch: Batch) -> None:
             service, stored = batch.view.get(Service, service_id), batch.view.site_backup()
@@ -210,6 +214,7 @@ class SiteBackups:
             if lost := {snapshot for snapshot in ids if snapshot[:8] not in present}:
                 log.warning("the site's repository lacks snapshots service=%s snapshots=%s", service_id, sorted(lost))
                 await self._store.update(Component.MANAGER, partial(drop, service_id, lost))
+        return listed
 
     async def _verify_snapshot(self, repository: SiteRepository, snapshot: str, key: bytes, size: int) -> None:
         """Read the snapshot as a restore does."""

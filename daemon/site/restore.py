@@ -150,7 +150,7 @@ class Restore:
         await self._import_state()
         async with asyncio.TaskGroup() as group:
             builds = group.create_task(self._import_builds(), name="site/builds")
-            group.create_task(self._volumes.restore(), name="site/volumes")
+            group.create_task(self._volumes.restore(allow_empty=self._body.allow_empty_volumes), name="site/volumes")
         for service in self._waiting_services():
             if not self._volumes.why_blocked(service, allow_empty=self._body.allow_empty_volumes):
                 nodes, restored = self._volumes.nodes_of(service), self._volumes.restored_for(service)

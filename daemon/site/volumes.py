@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,14 +15,14 @@ from api.types.labels import BACKUP
 from api.types.objects import Node, Service
 from api.types.site import DECLARED_DISPOSABLE, EXTERNAL, FAILED, NO_BACKUP, PRESENT, RESTORE, SCHEDULED, DataPlan
 from api.types.volumeorders import Repository
-from api.types.volumepeers import Snapshot
+from api.types.volumepeers import RestoreOrder, Snapshot
 from api.types.volumesets import Member, VolumeSet
 from api.types.volumeviews import BackupBody, PathsBody
 from daemon.features.volumes.api import PATHS_MAX, VolumeApi
 from daemon.features.volumes.listing import snapshot_time_text
 from daemon.site.repository import SiteRepository
-from manager.data.failedbackups import describe_skipped, without_failed
-from manager.labels.volumelabels import inherits_repository
+from manager.data.failedbackups import describe_damaged, describe_skipped, without_failed
+from manager.labels.backuppolicy import is_project_directory, uses_site_repository
 from manager.manager import Manager
 from manager.site import coverage, data
 from manager.site.coverage import Piece, Snapshots
@@ -52,6 +52,8 @@ class Item:
     """A snapshot of another volume with this name, which is newer than `source`."""
     skipped: str = ""
     """A sentence about a failed backup that is newer than `source`."""
+    name_in_snapshot: str = ""
+    """Of a directory."""
 
 
 class SiteVolumes:
@@ -112,11 +114,12 @@ class SiteVolumes:
             elif item.place.is_directory and is_there:
                 item.state = PRESENT
             elif item.place.is_directory and piece.source is not None:
-                # It has a backup, so --allow-empty-volumes for another service must not start this one empty.
-                item.state, item.message = (
-                    FAILED,
-                    _describe_manual_restore(piece, piece.source, new.node_name(item.node_id)),
-                )
+                item.name_in_snapshot = _find_name_in_snapshot(piece, piece.source)
+                item.skipped = describe_skipped(listed[piece.source.member.service], piece.source.snapshot)
+                if any(is_project_directory(use.service, item.place.name) for use in piece.uses):
+                    item.state, item.source = RESTORE, piece.source
+                else:  # it has a backup, so --allow-empty-volumes for another service must not start this one empty
+                    item.state, item.message = FAILED, _describe_manual_restore(new, item, piece.source)
             elif piece.source is not None:
                 # Not from a replica that the user has scaled away since the first attempt, if another has a snapshot.
                 own = data.source_of(self._old, item.place, item.members, snapshots, self._owners)
@@ -129,6 +132,8 @@ class SiteVolumes:
                 item.state = PRESENT
             elif piece.state == DECLARED_DISPOSABLE:
                 item.state = DECLARED_DISPOSABLE
+            elif damage := _find_damage(piece, listed):
+                item.message = damage
             elif item.place.is_directory:
                 item.message = f"copy it to {new.node_name(item.node_id)}"
             elif other := data.other_data_of(self._old, item.place, item.members, snapshots, self._owners):
@@ -212,10 +217,10 @@ class SiteVolumes:
         new = self._manager.store.view()
         view = new if new.service_named(name) is not None else self._old
         service = view.service_named(name)
+        if service is not None and uses_site_repository(service):
+            return self._site
         if service is None or BACKUP not in service.spec.labels:
             return None
-        if inherits_repository(service.spec.labels):
-            return self._site
         own = repository_of(view, service)
         return Repository(location=own.location, credentials=own.credentials, read_only=True)
 
@@ -233,8 +238,9 @@ class SiteVolumes:
 
     # --- the restores ---------------------------------------------------------------------------------------------
 
-    async def restore(self) -> None:
+    async def restore(self, *, allow_empty: bool) -> None:
         """All nodes at once, and on each node one snapshot after the other. A failure stays with its volumes."""
+        self._hold_inner_directories((FAILED,) if allow_empty else (FAILED, NO_BACKUP))
         by_node: dict[str, list[Item]] = {}
         for item in self._items:
             if item.state == RESTORE:
@@ -243,7 +249,17 @@ class SiteVolumes:
             for items in by_node.values():
                 group.create_task(self._restore_all(items), name="site/node")
 
+    def _hold_inner_directories(self, lacking: Collection[str]) -> None:
+        """A restored directory gives those above it files, and the next attempt would take these for their data."""
+        absent = [item for item in self._items if item.place.is_directory and item.state in lacking]
+        for item in self._items:
+            for outer in absent if item.place.is_directory and item.state == RESTORE else ():
+                if outer.node_id == item.node_id and PurePosixPath(item.place.name).is_relative_to(outer.place.name):
+                    item.state, item.message = FAILED, f"{outer.place.name} has to be there first"
+
     async def _restore_all(self, items: list[Item]) -> None:
+        await self._restore_directories([item for item in items if item.place.is_directory])
+        items = [item for item in items if not item.place.is_directory]
         while items:
             source = items[0].source
             assert source is not None
@@ -254,6 +270,24 @@ class SiteVolumes:
             except ShoalError as error:
                 for item in together:
                     item.state, item.message = FAILED, error.message
+
+    async def _restore_directories(self, items: list[Item]) -> None:
+        """The outer ones come first, and bring those within them along."""
+        done: list[Item] = []
+        for item in sorted(items, key=lambda item: PurePosixPath(item.place.name)):
+            path, source = PurePosixPath(item.place.name), item.source
+            assert source is not None
+            if outer := next((other for other in done if path.is_relative_to(other.place.name)), None):
+                item.state, item.message, item.source = outer.state, outer.message, outer.source
+                continue
+            order = RestoreOrder(snapshot=source.snapshot.id, names={item.name_in_snapshot: ""}, directory=str(path))
+            try:
+                await self._api.restore_directory(item.node_id, self._repositories[source.member.service], order)
+                item.state = PRESENT
+            except ShoalError as error:
+                manual = _describe_manual_restore(self._manager.store.view(), item, source)
+                item.state, item.message = FAILED, f"{error.message}. {manual}"
+            done.append(item)
 
     async def _restore(self, source: Source, items: list[Item]) -> None:
         volume_set = await self._idle_set(source.member)  # an interrupted restore may have begun its last step
@@ -319,7 +353,7 @@ class SiteVolumes:
         restored: dict[str, list[str]] = {}
         for item in self._items_of(service):
             if item.state == PRESENT and item.source is not None:
-                restored.setdefault(item.source.snapshot.id, []).append(item.place.name)
+                restored.setdefault(item.source.snapshot.id, []).append(item.name_in_snapshot or item.place.name)
         return restored
 
     def why_blocked(self, service: Service, *, allow_empty: bool) -> str:
@@ -376,10 +410,22 @@ def _describe_other_data(source: Source) -> str:
     return f"only another volume with this name has a backup, which {_format_restore_command(source)} restores"
 
 
-def _describe_manual_restore(piece: Piece, source: Source, node: str) -> str:
-    """How a user gets a directory back. A restore writes to no path of a host."""
+def _find_name_in_snapshot(piece: Piece, source: Source) -> str:
     names = [coverage.name_in_snapshots(use) for use in piece.uses if use.member == source.member]
-    name = next(name for name in names if name in source.snapshot.volumes)
+    return next(name for name in names if name in source.snapshot.volumes)
+
+
+def _find_damage(piece: Piece, listed: Snapshots) -> str:
+    of_piece = []
+    for use in piece.uses:
+        name = coverage.name_in_snapshots(use) if use.mount.type == "bind" else piece.place and piece.place.name
+        of_piece += [snapshot for snapshot in listed.get(use.member.service, ()) if name in snapshot.volumes]
+    return describe_damaged(of_piece)
+
+
+def _describe_manual_restore(view: View, item: Item, source: Source) -> str:
+    """How a user gets a directory back. Outside a project it may be a mount point, whose storage is not there yet."""
+    name, node = item.name_in_snapshot, view.node_name(item.node_id)
     command = f"shoal volume restore {source.member.service} --slot {source.member.slot} --volume {name} --node {node}"
     command += f" --snapshot {source.snapshot.id}"
     return f"{command} puts its files into a volume. Copy them to this path"

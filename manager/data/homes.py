@@ -32,6 +32,7 @@ from manager.data.places import SLOTS_MAX, replicas_of
 from manager.data.replicas import allows_sharing, has_shared_node
 from manager.data.unprotected import with_left_volumes
 from manager.data.writers import nodes_of_replicas
+from manager.labels.backuppolicy import has_default
 from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
 from manager.labels.volumelabels import volume_names
 
@@ -46,7 +47,8 @@ def is_tracked(service: Service) -> bool:
     mounts = spec.task_template.container_spec.mounts
     if service.slots or volume_policy(spec.labels) or any(map(is_local_volume, mounts)):
         return True
-    return _has_exclusive_directory(spec.labels, spec.task_template)
+    # The state of a backup is in the slot.
+    return has_default(service) or _has_exclusive_directory(spec.labels, spec.task_template)
 
 
 def _has_exclusive_directory(labels: Mapping[str, str], template: TaskSpec) -> bool:

@@ -12,7 +12,8 @@ from api.types.objects import Service
 from api.types.volumeidentity import VolumeIdentity, origin_of_directory, origin_of_volume
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import LeftOrigin, Member, VolumeSet
-from manager.labels.volumelabels import bind_sources, volume_names
+from manager.labels.backuppolicy import bind_sources
+from manager.labels.volumelabels import volume_names
 from manager.store.view import View
 
 

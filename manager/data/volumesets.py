@@ -8,13 +8,14 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.rules.constraints import meets_placement
-from api.types.labels import BACKUP, BACKUP_SECRET, STACK_LABEL
+from api.types.labels import BACKUP_SECRET, STACK_LABEL
 from api.types.mountsharing import is_adopted
 from api.types.objects import Hold, Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, TransferKind, VolumeSet
 from manager.data import origins
 from manager.data.locations import forbidden_nodes, location_of_slot, new_home
 from manager.data.places import replicas_of
+from manager.labels.backuppolicy import has_backups
 from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.replication import members, membersets, seeds
@@ -141,7 +142,7 @@ def recovery_commands(view: View, volume_set: VolumeSet, service: str) -> str:
     if services and is_replicated(services[0].spec.labels):
         return _member_recovery_commands(view, volume_set, services[0])
     movers = [service for service in services if has_move_policy(service.spec.labels)]
-    backed_up = [service for service in services if BACKUP in service.spec.labels]
+    backed_up = [service for service in services if has_backups(view, service)]
     standby = view.get(Node, volume_set.standby.node_id) if volume_set.standby is not None else None
     ways = []
     is_usable = standby is not None and standby.status.state is NodeState.READY

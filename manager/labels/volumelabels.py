@@ -9,8 +9,16 @@ from typing import Final, NamedTuple, TypeVar
 from api.errors import InvalidArgument
 from api.rules import backups, httplabels, templates
 from api.rules.backuplabels import BINDS, check_mounts, check_volumes, included_binds
-from api.rules.volumenames import bind_name
-from api.types.labels import BACKUP, BACKUP_COMMAND, BACKUP_REPOSITORY, BACKUP_SECRET, REPLICATED, STANDBY, VOLUMES
+from api.types.labels import (
+    BACKUP,
+    BACKUP_COMMAND,
+    BACKUP_REPOSITORY,
+    BACKUP_SECRET,
+    DEPLOYED_BY,
+    REPLICATED,
+    STANDBY,
+    VOLUMES,
+)
 from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas, written_directories
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec, TaskSpec
@@ -60,6 +68,8 @@ class BackupPolicy(NamedTuple):
     keep: dict[str, int]
     command: str
     check: cron.CronSchedule | None
+    is_default: bool = False
+    """The site's default has given it, and no label (`manager.labels.backuppolicy`)."""
 
 
 def has_move_policy(labels: Mapping[str, str]) -> bool:
@@ -134,24 +144,16 @@ def volume_names(service: Service, slot: int, template: TaskSpec | None = None) 
     return sorted(names)
 
 
-def bind_sources(service: Service, slot: int, template: TaskSpec | None = None) -> dict[str, str]:
-    """By their name in a snapshot, the host directories of those mounts."""
-    mounts = (template or service.spec.task_template).container_spec.mounts
-    known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
-    included = included_binds(service.spec.labels)
-    return {
-        bind_name(path): templates.expand(mount.source, known, "bind mount")
-        for mount in mounts
-        if mount.type == "bind" and (path := posixpath.normpath(mount.target)) in included
-    }
-
-
 def describe_uncovered_mounts(labels: Mapping[str, str], mounts: Mapping[str, str]) -> list[str]:
-    """A sentence for each writable mount that a move or a backup leaves out. `mounts`: as `VolumeSet.other_mounts`."""
+    """A sentence for each writable mount that a move or a backup leaves out. `mounts`: as `VolumeSet.other_mounts`.
+
+    For a service of `shoal deploy`, the plan and `shoal site` say what backups lack.
+    """
+    omits_backups = BACKUP in labels and DEPLOYED_BY not in labels
     nouns = {"bind": "bind mount", "anonymous": "anonymous volume", "external": "volume with a driver or options"}
     warnings = []
     for path, kind in sorted(mounts.items()):
-        backed_up = BACKUP not in labels or (kind == "bind" and posixpath.normpath(path) in included_binds(labels))
+        backed_up = not omits_backups or (kind == "bind" and posixpath.normpath(path) in included_binds(labels))
         omitting = []
         if has_move_policy(labels) and kind != "external":  # each node reaches such a volume itself
             omitting.append("moves")

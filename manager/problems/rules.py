@@ -19,7 +19,7 @@ from api.rules.constraints import meets_placement
 from api.rules.hints import advise_label, rollback_command
 from api.rules.hints import hint_for_task as hint_for
 from api.rules.taskerrors import WAITING_FOR_SERVICE
-from api.types.labels import BACKUP, BACKUP_REPOSITORY, PREFER, VOLUMES
+from api.types.labels import BACKUP_REPOSITORY, PREFER, VOLUMES
 from api.types.levels import OLDEST_RELEASE
 from api.types.mountsharing import start_first_warning
 from api.types.objects import Eviction, EvictionCause, Hold, Node, NodeState, Service, Task, TaskState, Waiting
@@ -33,6 +33,7 @@ from manager.cron import schedule as cron
 from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
+from manager.labels.backuppolicy import has_backups
 from manager.labels.definitions import MOVE, is_replicated
 from manager.orchestrator.progress import measure_progress
 from manager.problems import failures, outages, stalls
@@ -300,11 +301,12 @@ def _hint_for_lost(view: View, node: Node) -> str:
 
 def _advise_without_standby(view: View, names: Sequence[str]) -> str:
     """A service with a backup has data that matters, so it is never advised to start empty."""
-    specs = [service.spec for name in names if (service := view.service_named(name)) is not None]
+    services = [service for name in names if (service := view.service_named(name)) is not None]
+    backed_up = [service.spec.name for service in services if has_backups(view, service)]
     sentences = []
-    if restores := [f"shoal volume restore --replace {spec.name}" for spec in specs if BACKUP in spec.labels]:
+    if restores := [f"shoal volume restore --replace {name}" for name in backed_up]:
         sentences.append(f"If it does not come back, make sure that it is off, and run {'; '.join(restores)}")
-    if others := [spec for spec in specs if BACKUP not in spec.labels]:
+    if others := [service.spec for service in services if service.spec.name not in backed_up]:
         # With several services, the user must choose: one of them may be the database.
         spec = others[0] if len(others) == 1 else replace(others[0], name="SERVICE")
         sentences.append(

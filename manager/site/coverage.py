@@ -13,14 +13,14 @@ from typing import Final, NamedTuple
 from api.errors import InvalidArgument
 from api.rules import backuplabels, templates
 from api.rules.volumenames import bind_name
-from api.types.labels import BACKUP
+from api.types.labels import BACKUP, DEPLOYED_BY
 from api.types.mountsharing import is_local_volume, is_system_path, place_of
 from api.types.objects import Service
-from api.types.site import DECLARED_DISPOSABLE, EXTERNAL, NO_BACKUP, RESTORE, SCALED_AWAY, SCHEDULED
+from api.types.site import DECLARED_DISPOSABLE, EXTERNAL, NO_BACKUP, RESTORE, SCALED_AWAY, SCHEDULED, SET_UP_HINT
 from api.types.swarm import Mount
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member
-from manager.labels import disposable, volumelabels
+from manager.labels import backuppolicy, disposable, volumelabels
 from manager.labels.definitions import is_replicated
 from manager.site import contents, data
 from manager.site.data import NodePlace, Source
@@ -33,6 +33,8 @@ ADD_LABEL: Final = f"add the label {BACKUP}=@daily"
 _NAME_IT: Final = f"mount a named volume there, and {ADD_LABEL}"
 _UNSUPPORTED: Final = "keep it in a plain named volume of a replicated service, which can have backups"
 _HAS_ENDED: Final = "a restore leaves out a service that has ended, so mount the data in one that has backups"
+_LEFT_OUT: Final = "a backup has only directories on the node's disk, so mount one in place of a file or other storage"
+_DEPLOY_AGAIN: Final = "deploy again if it is a directory of the project, or else"
 _TEMPORARY: Final = ("/tmp", "/var/tmp")
 
 
@@ -93,8 +95,10 @@ def assess_data(
                     pieces.append(_make_uncovered_piece(_describe_mount(mount), [use], NO_BACKUP, _HAS_ENDED))
             elif (service.id, mount.target) in placed:
                 pieces += _assess_removed_slots(service, mount)
-            elif not mount.read_only and not _is_scheduled(use):  # it has not started yet
-                pieces.append(_without_snapshot(_describe_mount(mount), [use]))
+            elif not mount.read_only and not (
+                _is_scheduled(use) and backuppolicy.has_backups(view, service)
+            ):  # it has not started yet
+                pieces.append(_without_snapshot(view, _describe_mount(mount), [use]))
     return _without_copies(pieces, present)
 
 
@@ -129,7 +133,7 @@ def assess_from_store(view: View) -> list[Piece]:
     """`assess_data` with the snapshots that the store knows."""
     recorded: dict[str, list[Snapshot]] = {}
     for service in view.all(Service):
-        if BACKUP not in service.spec.labels:
+        if not backuppolicy.has_backups(view, service):
             continue
         name = service.spec.name
         for number, slot in service.slots.items():
@@ -168,7 +172,7 @@ def _assess_place(
         source = data.source_of(view, place, members, snapshots, owners)
     if source is not None:
         return Piece(name, uses, RESTORE, place=place, source=source)
-    return _without_snapshot(name, uses)._replace(place=place)
+    return _without_snapshot(view, name, uses)._replace(place=place)
 
 
 def name_in_snapshots(use: Use) -> str:
@@ -176,12 +180,10 @@ def name_in_snapshots(use: Use) -> str:
     return bind_name(posixpath.normpath(use.mount.target))
 
 
-def _without_snapshot(name: str, uses: list[Use]) -> Piece:
-    for use in filter(_is_scheduled, uses):
-        slot = use.service.slots.get(use.slot)
-        if slot is not None and slot.backup is not None and slot.backup.error:
-            return _make_uncovered_piece(name, uses, SCHEDULED, "the last attempt has failed; shoal status shows why")
-        return _make_uncovered_piece(name, uses, SCHEDULED, f"shoal volume backup {use.service.spec.name} makes it now")
+def _without_snapshot(view: View, name: str, uses: list[Use]) -> Piece:
+    # A label comes first, because the default leaves its data alone.
+    for use in sorted(filter(_is_scheduled, uses), key=lambda use: BACKUP not in use.service.spec.labels):
+        return _make_uncovered_piece(name, uses, *_explain_wait(view, use))
     if not any(map(_can_have_backups, uses)):
         return _make_uncovered_piece(name, uses, NO_BACKUP, _UNSUPPORTED)
     return _make_uncovered_piece(
@@ -189,11 +191,31 @@ def _without_snapshot(name: str, uses: list[Use]) -> Piece:
     )
 
 
+def _explain_wait(view: View, use: Use) -> tuple[str, str]:
+    """The state and the hint for data that its service's backups cover, but that has no snapshot."""
+    service, slot = use.service, use.service.slots.get(use.slot)
+    status = slot.backup if slot is not None else None
+    name = name_in_snapshots(use) if use.mount.type == "bind" else _expand_place_name(use)
+    if not backuppolicy.has_backups(view, service):
+        return NO_BACKUP, SET_UP_HINT
+    if status is not None and name in status.left_out:
+        return NO_BACKUP, _LEFT_OUT
+    if status is not None and status.error:
+        return SCHEDULED, "the last attempt has failed; shoal status shows why"
+    if BACKUP in service.spec.labels:
+        return SCHEDULED, f"shoal volume backup {service.spec.name} makes it now"
+    if (node := backuppolicy.find_older_node(view)) is not None:
+        return NO_BACKUP, f"its backups begin once node {node.shown_name} is upgraded"
+    return SCHEDULED, "it is made at 03:00 UTC; shoal site backup makes it now"
+
+
 def _add_bind(use: Use) -> str:
     """The hint keeps the directories and the schedule that the service has. The client fills in PATH."""
     labels = use.service.spec.labels
     paths = ",".join([*backuplabels.included_binds(labels), "PATH"])
     action = "set the label" if BACKUP in labels else f"add the labels {BACKUP}=@daily and"
+    if DEPLOYED_BY in labels and not (use.service.data and use.service.data.project_paths):
+        action = f"{_DEPLOY_AGAIN} {action}"  # release 0.9.0 has not recorded which paths are the project's
     return f"{action} {backuplabels.BINDS}={paths} (a single file belongs in a config)"
 
 
@@ -205,7 +227,7 @@ def _make_uncovered_piece(name: str, uses: list[Use], state: str, hint: str) -> 
 
 
 def _is_scheduled(use: Use) -> bool:
-    return backuplabels.covers_mount(use.service.spec.labels, use.mount)
+    return backuppolicy.covers(use.service, use.mount)
 
 
 def _can_have_backups(use: Use) -> bool:

@@ -19,7 +19,8 @@ from api.types.volumesets import Member, VolumeSet
 from base.hostsocket import DOCKER
 from manager.data import origins
 from manager.data.locations import location_of
-from manager.labels.volumelabels import bind_sources, volume_names
+from manager.labels.backuppolicy import bind_sources
+from manager.labels.volumelabels import volume_names
 from manager.site import contents
 from manager.store.view import View
 

@@ -55,12 +55,13 @@ def _configure_backups(operation: ops.SetSiteBackup, batch: Batch) -> None:
     if settings is None:
         _turn_off_backups(batch, stored)
     elif stored is None:
-        batch.put(SiteBackup(settings=settings, since=batch.now, requested=1))
+        batch.put(SiteBackup(settings=settings, since=batch.now, requested=1, requested_at=batch.now))
     elif stored.settings.repository_id == settings.repository_id:
         requested = stored.requested if stored.replaced_by else stored.requested + 1
-        batch.put(replace(stored, settings=settings, requested=requested, checked_at=0))
+        batch.put(replace(stored, settings=settings, requested=requested, requested_at=batch.now, checked_at=0))
     else:  # nothing that is known about the last repository applies to this one
         fresh = SiteBackup(meta=stored.meta, settings=settings, ancestors=stored.ancestors, since=batch.now)
+        fresh = replace(fresh, requested_at=batch.now)
         taken_over_at = batch.now if stored.replaced_by else stored.taken_over_at
         batch.put(replace(fresh, requested=stored.requested + 1, term=stored.term, taken_over_at=taken_over_at))
 
@@ -83,7 +84,7 @@ def _request_backup(operation: ops.RequestSiteBackup, batch: Batch) -> None:
         raise Conflict(NOT_SET_UP)
     if operation.check:
         stored = replace(stored, checked_at=0, check_all=True)
-    batch.put(replace(stored, requested=stored.requested + 1))
+    batch.put(replace(stored, requested=stored.requested + 1, requested_at=batch.now))
 
 
 # --- restores ---------------------------------------------------------------------------------------------------------

@@ -16,7 +16,6 @@ from api.rules.publishing import is_address
 from api.types.access import ApiClient
 from api.types.alerts import AlertReceiver, AlertSettings, Mailbox
 from api.types.httpproxy import HttpCertificate, HttpConfig
-from api.types.labels import BACKUP
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service, SwarmNetwork, TaskState, WireGuardConfig
 from api.types.secret import TYPES
@@ -25,6 +24,7 @@ from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
 from manager import revisions
+from manager.labels.backuppolicy import has_backups
 from manager.labels.definitions import is_replicated
 from manager.migrations.store import Migrator
 from manager.site import contents, ingress
@@ -122,6 +122,7 @@ def _restore_slot(slot: SlotStatus) -> SlotStatus:
         repository=status.repository,
         repository_id=status.repository_id,
         volumes=status.volumes,
+        left_out=status.left_out,
     )
     return replace(slot, backup=backup)
 
@@ -180,7 +181,7 @@ def _service_notes(old: View, successors: Successors) -> Iterator[str]:
             yield f"{name} had failed, and runs again"
         elif contents.has_finished(old, service):
             yield f"{name} runs again, because another service waits for it"
-        if is_replicated(spec.labels) and BACKUP in spec.labels:
+        if is_replicated(spec.labels) and has_backups(old, service):
             yield f"one member of {name} gets the data. The others start empty after it, and copy it"
         left_out = service.slots.keys() - contents.kept_slots(service).keys()
         for number in sorted(number for number in left_out if service.slots[number].home):

@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from api.rules.logins import without_logins
-from api.types.labels import BACKUP
 from api.types.overview import Problem
-from api.types.site import CHECK_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
+from api.types.site import CHECK_HINT, DATA_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
 from base.clock import rfc3339nano
 from manager.controlapi.pendingreasons import format_duration
-from manager.labels.volumelabels import CHECK, inherits_repository
 from manager.site import contents, coverage
 from manager.site.schedule import OVERDUE_NS
 from manager.spec.checks import as_warning, swarm_problem
 from manager.store.view import View
+from manager.volumes import defaultbackups
 
 SUSPENDED_CHECKS: Final = frozenset({"backup", "no-backup", "backup-check", "run-overdue", "no-success"})
 """Those about work that a rehearsal or a replaced swarm leaves out on purpose."""
 
 
-def report(view: View) -> SiteReport:
+def report(view: View, now: int = 0) -> SiteReport:
     services, restore, backup = contents.lasting_services(view), view.site_restore(), view.site_backup()
     held = restore.held if restore is not None else []
     missing = _missing_data(view)
@@ -37,13 +36,20 @@ def report(view: View) -> SiteReport:
         result.repository, result.snapshot = backup.settings.location, backup.snapshot
         result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
         result.pending, result.waiting = backup.requested > backup.served, backup.waiting
-        specs = [
-            service.spec for service in services if BACKUP in service.spec.labels and CHECK not in service.spec.labels
-        ]
-        result.unchecked = sorted(spec.name for spec in specs if not inherits_repository(spec.labels))
+        result.pending_data = defaultbackups.list_pending(view, backup)
+        result.data_error = _describe_failures(defaultbackups.find_failures(view, now))
+        removed = sorted(backup.removed_services.items())
+        result.removed_services = {name: count for name, count in removed if view.service_named(name) is None}
         result.error, result.check_error = backup.error, backup.check_error
         result.missing_builds, result.replaced_by = backup.missing_builds, backup.replaced_by
     return result
+
+
+def _describe_failures(failures: Mapping[str, str]) -> str:
+    by_reason: dict[str, list[str]] = {}
+    for slot, reason in failures.items():
+        by_reason.setdefault(reason, []).append(slot)
+    return "; ".join(f"{', '.join(slots)}: {reason}" for reason, slots in by_reason.items())
 
 
 def time_text(time_ns: int) -> str:
@@ -78,6 +84,10 @@ def site_problems(view: View, now: int) -> Iterator[Problem]:
         yield swarm_problem("site-backup", "The backup of the site failed", f"{last}; {backup.error}", retry)
     elif now > max(backup.taken_at, backup.since) + OVERDUE_NS:
         yield swarm_problem("site-backup", "The backup of the site is overdue", last, retry)
+    # One fault, so that a repository that is down does not send an alert for each service.
+    if (failures := defaultbackups.find_failures(view, now)) and not backup.error:
+        what = "The backup of the site lacks data"
+        yield swarm_problem("site-backup", what, _describe_failures(failures), DATA_HINT, part="data")
     if backup.missing_builds:
         what = f"The backup of the site lacks the build of {', '.join(backup.missing_builds)}"
         hint = "start the node that has it, or build and deploy it again"

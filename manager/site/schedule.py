@@ -49,6 +49,7 @@ class RunResult(NamedTuple):
     damaged: bool = False
     retention_error: str = ""
     replaced_by: str = ""
+    removed_services: tuple[tuple[str, int], ...] = ()
 
 
 def record_digest(changes: Changes, backup: SiteBackup, digest: str, now: int) -> Changes:
@@ -123,6 +124,7 @@ def record_run_result(stored: SiteBackup, began: SiteBackup, result: RunResult, 
         taken_at=result.taken_at,
         digest=result.digest,
         missing_builds=list(result.missing_builds),
+        removed_services=dict(result.removed_services),
     )
     if not result.checked:
         return after

@@ -5,7 +5,8 @@ Each take-over begins a term with a higher number, so the order of a site's swar
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument, NotFound
@@ -14,6 +15,8 @@ from manager.site.schedule import OVERDUE_NS
 
 LISTS: Final = "shoal site snapshots, with the same --repository, --credentials and --key-file, lists them"
 CHOOSE: Final = f"choose a snapshot with --snapshot; {LISTS}"
+REMOVED_MAX: Final = 200
+"""The store has the latest so many removed services."""
 
 
 class SiteSnapshot(NamedTuple):
@@ -159,6 +162,21 @@ def find_irreplaceable(
         if volume not in restored.get(snapshot, ()) or (name, volume) not in backed_up:
             kept.setdefault(snapshot, []).append(f"{volume} of {name}")
     return kept
+
+
+def count_removed(
+    of_volumes: Sequence[Snapshot], owners: Collection[str], present: Collection[str]
+) -> tuple[tuple[str, int], ...]:
+    """The services that no longer exist, each with the number of its default snapshots. No retention removes those.
+
+    Args:
+        of_volumes: all in the repository, the oldest first.
+        owners: the swarms of the site.
+        present: the names of its services.
+    """
+    own = [snapshot for snapshot in reversed(of_volumes) if snapshot.is_default and snapshot.owner in owners]
+    counts = Counter(snapshot.name.rpartition(".")[0][:255] for snapshot in own)
+    return tuple((name, count) for name, count in counts.items() if name not in present)[:REMOVED_MAX]
 
 
 def with_key(snapshots: Sequence[SiteSnapshot], key: str) -> list[SiteSnapshot]:

@@ -11,22 +11,26 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.rules.backuplabels import included_binds
 from api.rules.backups import parse_credentials
+from api.rules.volumenames import bind_name
 from api.types.labels import BACKUP
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service, TaskState
-from api.types.site import SiteBackup
+from api.types.site import CHECK_WEEKS, SiteBackup
 from api.types.stacks import StackRevision
 from api.types.volumeorders import BackupOrder, Repository, VolumeReport
 from api.types.volumesets import Member, Phase, VolumeSet
 from base.clock import NS
 from manager.data.records import stack_of
 from manager.data.volumesets import backup_secret
+from manager.labels import backuppolicy
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import is_replicated
 from manager.replication import backups as member_backups
 from manager.replication import members
 from manager.store.view import View
+from manager.volumes import defaultbackups, repositorychecks
 from manager.volumes.targets import is_ready
 
 RETRY_NS: Final = 10 * 60 * NS
@@ -34,7 +38,6 @@ RETRY_NS: Final = 10 * 60 * NS
 UNCHECKED: Final = "the last check of the repository failed, so no snapshot is removed until one succeeds"
 REPLACED: Final = "another swarm has taken the site over"
 NO_MEMBER: Final = "no member serves, so none is known to have the present data"
-CHECK_RETRY_NS: Final = 3600 * NS
 TASK_WAIT_NS: Final = 2 * 60 * NS
 """How long a backup with a command waits for a task that is restarting."""
 
@@ -55,11 +58,13 @@ def require_site(view: View) -> None:
 
 
 def repository_of(view: View, service: Service) -> Repository:
-    """Raises InvalidArgument without the labels, or without their secret."""
+    """Raises InvalidArgument for a service without backups, or without their secret."""
     policy = labels.backup_policy(service.spec.labels)
-    if policy is None:
-        raise InvalidArgument(f"service {service.spec.name} has no label {BACKUP}")
-    if policy.repository:
+    if policy is None and not backuppolicy.has_default(service):
+        raise InvalidArgument(
+            f"service {service.spec.name} has no label {BACKUP}, and no data that the site's backup covers"
+        )
+    if policy is not None and policy.repository:
         return repository_with(view, policy.repository, backup_secret(view, service))
     site = view.site_backup()
     if site is None:
@@ -83,7 +88,8 @@ def last_repository_of(view: View, service: Service) -> Repository:
     revisions.sort(key=lambda revision: revision.number, reverse=True)
     recorded = [spec for revision in revisions for spec in revision.services if spec.name == service.spec.name]
     specs = [spec for spec in (service.spec, service.previous_spec, *recorded) if spec and BACKUP in spec.labels]
-    return repository_of(view, replace(service, spec=specs[0]) if specs else service)
+    has_default = view.site_backup() is not None and backuppolicy.has_default(service)
+    return repository_of(view, replace(service, spec=specs[0]) if specs and not has_default else service)
 
 
 def stored_repository(view: View, location: str, credentials: bytes) -> Repository:
@@ -98,14 +104,20 @@ def _repository_location(view: View, policy: labels.BackupPolicy) -> str:
     return site.settings.location
 
 
-def plan_backups(view: View, service: Service, now: int, new_id: Callable[[], str]) -> tuple[Service, int | None]:
-    """The service with the backups that are due, and when to look again."""
+def plan_backups(
+    view: View, service: Service, now: int, new_id: Callable[[], str], *, is_busy: bool = False
+) -> tuple[Service, int | None]:
+    """The service with the backups that are due, and when to look again. `is_busy`: a default backup is under way."""
     if not view.is_site:
         return _without_runs(service, now), None
     try:
-        policy = labels.backup_policy(service.spec.labels)
+        policy = backuppolicy.policy_of(view, service)
     except InvalidArgument:  # a time zone that this manager lacks; `manager.volumes.problems` reports it
         return service, None
+    is_default, site = policy is not None and policy.is_default, view.site_backup()
+    if is_default and defaultbackups.is_suspended(view, service) and not defaultbackups.is_running(service):
+        return service, None
+    selected = defaultbackups.select_slots(view, service) if is_default else []
     serving = None
     if policy is not None and is_replicated(service.spec.labels):
         serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
@@ -119,17 +131,21 @@ def plan_backups(view: View, service: Service, now: int, new_id: Callable[[], st
             slots[number] = replace(slot, backup=_record_end(slot.backup, "no node has the volumes any more", now))
         elif serving is not None and slot.backup is None:
             continue  # another member is backed up
-        elif slot.home and _takes_part(service, slot):
+        elif slot.home and _takes_part(service, slot, number in selected if is_default else None):
             status = slot.backup or BackupStatus(since=now, started_at=now)
-            if not policy.repository and (site := view.site_backup()) is not None:
+            if not policy.repository and site is not None:
                 status = _following_site(status, site)
             status = _with_location(status, _repository_location(view, policy))
+            if is_default and site is not None:
+                status = defaultbackups.with_request(view, service, number, status, site)
             due = policy.schedule.next(status.started_at)
-            if status.error:
+            if status.error and not (is_default and status.has_copied):
                 due = min(due, status.failed_at + RETRY_NS)
-            check_due = check_time(status, policy)
+            if is_default and (is_busy or not defaultbackups.may_start(view, service, slot, status, now)):
+                due = max(due, now + TASK_WAIT_NS)
+            check_due = repositorychecks.check_time(view, service, number, status, policy)
             if not status.run_id and due <= now:
-                status = record_start(status, slot, now, new_id())
+                status, is_busy = record_start(status, slot, now, new_id()), True
             elif not status.run_id and check_due is not None and check_due <= now:
                 status = replace(record_start(status, slot, status.started_at, new_id()), checking=True)
             is_new_backup = status.run_id and not status.checking and slot.backup is not None and not slot.backup.run_id
@@ -137,7 +153,9 @@ def plan_backups(view: View, service: Service, now: int, new_id: Callable[[], st
                 status = _record_end(status, NO_MEMBER, now)
             if status.run_id and (error := _why_blocked(view, service, status)):
                 status = _record_end(status, error, now)
-            slots[number] = replace(slot, backup=status if policy.check else replace(status, check_error=""))
+            if not policy.check and not policy.repository:  # only the site checks its repository now
+                status = replace(status, check_error="", damaged=False)
+            slots[number] = replace(slot, backup=status)
             wakes.append(now + TASK_WAIT_NS if status.run_id else min(due, check_due or due))
     return (service if slots == service.slots else replace(service, slots=slots)), min(wakes, default=None)
 
@@ -178,10 +196,18 @@ def choose_requested_member(view: View, service: Service, slot: int) -> tuple[Se
     return (member_backups.hand_over(service, member) if member in service.slots else service), member
 
 
-def _takes_part(service: Service, slot: SlotStatus) -> bool:
-    """A removed slot's data does not change. At scale 0 a restore needs it, so it gets one snapshot."""
+def _takes_part(service: Service, slot: SlotStatus, is_selected: bool | None) -> bool:
+    """A removed slot's data does not change. At scale 0 a restore needs it, so it gets one snapshot.
+
+    Args:
+        is_selected: by the default; None for a service with the label.
+    """
     status = slot.backup
-    if not slot.removed_at or (status is not None and status.run_id):
+    if status is not None and status.run_id:
+        return True
+    if is_selected is not None:
+        return is_selected
+    if not slot.removed_at:
         return True
     is_owed = status is not None and not status.snapshot and (not status.started_at or bool(status.error))
     return is_owed and all(other.removed_at for other in service.slots.values())
@@ -189,7 +215,7 @@ def _takes_part(service: Service, slot: SlotStatus) -> bool:
 
 def snapshots_in_site(service: Service) -> set[str]:
     """The recorded snapshots that the site's repository should have."""
-    if not labels.inherits_repository(service.spec.labels):
+    if not backuppolicy.uses_site_repository(service):
         return set()
     return {slot.backup.snapshot for slot in service.slots.values() if slot.backup is not None} - {""}
 
@@ -219,22 +245,18 @@ def _following_site(status: BackupStatus, site: SiteBackup) -> BackupStatus:
     """A new repository of the site has none of the snapshots, even at the same location. A backup is due at once."""
     if status.run_id or not status.snapshot or status.repository_id in ("", site.settings.repository_id):
         return status
-    return replace(status, repository_id="", snapshot="", taken_at=0, started_at=0, checked_at=0, check_error="")
+    return replace(_without_repository(status), taken_at=0, started_at=0)
+
+
+def _without_repository(status: BackupStatus) -> BackupStatus:
+    return replace(status, repository_id="", snapshot="", checked_at=0, check_error="", damaged=False)
 
 
 def _with_location(status: BackupStatus, location: str) -> BackupStatus:
     """What is known about a repository does not apply to another location. Release 0.2.0 stored no location."""
     if status.repository and status.repository != location and not status.run_id:
-        return replace(status, repository=location, repository_id="", snapshot="", checked_at=0, check_error="")
+        return replace(_without_repository(status), repository=location)
     return replace(status, repository=status.repository or location)
-
-
-def check_time(status: BackupStatus, policy: labels.BackupPolicy) -> int | None:
-    """When the next check is due."""
-    if policy.check is None or not status.snapshot:
-        return None
-    due = policy.check.next(status.checked_at or status.since)
-    return min(due, status.checked_at + CHECK_RETRY_NS) if status.check_error else due
 
 
 def record_start(status: BackupStatus, slot: SlotStatus, now: int, run_id: str) -> BackupStatus:
@@ -244,8 +266,11 @@ def record_start(status: BackupStatus, slot: SlotStatus, now: int, run_id: str) 
 def _record_end(status: BackupStatus, error: str, now: int) -> BackupStatus:
     after = replace(status, run_id="", copied_at=0, waiting="", checking=False, new_repository=False)
     if status.checking:
-        return replace(after, checked_at=now, check_error=error)
-    return replace(after, error=error, failed_at=now if error else 0)
+        # A failed check reads the same share again, so that no other share clears it.
+        shares = status.checked_shares + (not error)
+        after = replace(after, checked_at=now, checked_shares=shares, damaged=status.damaged and bool(error))
+        return replace(after, check_error=error)
+    return replace(after, error=error, failed_at=now if error else 0, has_copied=bool(status.total_bytes))
 
 
 def _why_blocked(view: View, service: Service, status: BackupStatus) -> str:
@@ -301,7 +326,7 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
     if not running:
         return
     try:
-        policy, repository = labels.backup_policy(service.spec.labels), repository_of(view, service)
+        policy, repository = backuppolicy.policy_of(view, service), repository_of(view, service)
     except InvalidArgument:
         return  # `planned` records the error
     cluster = view.cluster()
@@ -312,6 +337,9 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
         if any(
             volume_set.transfer is not None and volume_set.transfer.phase is not Phase.COPYING for volume_set in sets
         ):
+            continue
+        # A freeze would fail the deployment's checks. The node drops its copy, and begins again afterwards.
+        if policy.is_default and not status.copied_at and defaultbackups.is_being_deployed(view, service, now):
             continue
         tasks = [task for task in view.tasks_of_slot(service.id, number) if task.node_id == status.node_id]
         task = next((task for task in tasks if task.status.state is TaskState.RUNNING and task.wanted), None)
@@ -324,7 +352,9 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
         ):
             continue
         template = task.spec if task is not None else None
-        volumes, known = labels.volume_names(service, number, template), status.repository == repository.location
+        volumes, binds = defaultbackups.contents_of(view, service, number, template)
+        known = status.repository == repository.location
+        named = {*map(bind_name, included_binds(service.spec.labels)), *(() if policy.is_default else volumes)}
         repository_id = status.repository_id if known else ""
         if not policy.repository and (site := view.site_backup()) is not None:
             repository_id = site.settings.repository_id  # only `shoal site set` creates or replaces that repository
@@ -334,10 +364,10 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
             volumes=volumes,
             repository=repository,
             owner=cluster.id if cluster is not None else "",
-            keep={} if status.check_error else policy.keep,  # the older snapshots may be the only good ones
+            keep={} if _is_in_doubt(view, status, policy) else policy.keep,
             command=policy.command,
             container_id=task.status.container_id if task is not None else "",
-            max_freeze_ns=labels.duration_of(service.spec.labels, labels.MAX_FREEZE),
+            max_freeze_ns=backuppolicy.max_freeze_ns(service),
             identities={
                 name: identity
                 for volume_set in sets
@@ -345,13 +375,24 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
                 if name in volumes
             },
             origins={name: origin for volume_set in sets for name, origin in volume_set.origins.items()},
-            binds=labels.bind_sources(service, number, template),
+            binds=binds,
             repository_id=repository_id,
             repository_exists=known and bool(status.snapshot),
             new_repository=status.new_repository and bool(policy.repository),
-            check=status.snapshot if status.checking else "",
+            check=status.snapshot if status.checking and policy.check is not None else "",
+            share=(status.checked_shares % CHECK_WEEKS + 1, CHECK_WEEKS) if status.checking else None,
+            is_default=policy.is_default,
+            optional=sorted({*volumes, *binds} - named),
         )
         yield status, order
+
+
+def _is_in_doubt(view: View, status: BackupStatus, policy: labels.BackupPolicy) -> bool:
+    """After a failed check of the repository, the older snapshots may be the only good ones."""
+    site = view.site_backup()
+    if not policy.repository and site is not None and site.check_error:
+        return True
+    return bool(status.check_error or repositorychecks.describe_damage(view, status))
 
 
 def apply_report(service: Service, node_id: str, report: VolumeReport, now: int) -> Service:
@@ -364,12 +405,12 @@ def apply_report(service: Service, node_id: str, report: VolumeReport, now: int)
             status = replace(status, copied_at=status.copied_at or now * report.ready)
             status = replace(status, waiting=status.waiting if report.waiting is None else report.waiting)
         else:
-            status = _record_end(status, report.error, now)
+            status = _record_report(status, report, now)
         if report.snapshot:  # also with an error, if only the removal of old snapshots failed
             status = replace(status, snapshot=report.snapshot, taken_at=report.taken_at, freeze_ns=report.freeze_ns)
             notice = "; ".join(filter(None, (report.notice, UNCHECKED if status.check_error else "")))
             status = replace(status, repository_id=report.repository_id, notice=notice)
-            names = [*labels.volume_names(service, number), *labels.bind_sources(service, number)]
+            names = [*labels.volume_names(service, number), *backuppolicy.bind_sources(service, number)]
             # A task of an earlier spec may still have run. A node before release 0.6.0 does not say what it has read.
             origins = {name: report.origins[name][:64] for name in names if name in report.origins}
             if report.origins:
@@ -377,3 +418,14 @@ def apply_report(service: Service, node_id: str, report: VolumeReport, now: int)
             status = replace(status, volumes=names, origins=origins)
         return replace(service, slots=service.slots | {number: replace(slot, backup=status)})
     return service
+
+
+def _record_report(status: BackupStatus, report: VolumeReport, now: int) -> BackupStatus:
+    """The last report of a run."""
+    after = _record_end(status, report.error, now)
+    if status.checking:
+        return replace(after, damaged=after.damaged or report.damaged)
+    if report.snapshot and status.repository_id not in ("", report.repository_id):  # as with --new-repository
+        after = replace(after, check_error="", damaged=False)
+    left_out = [name[:255] for name in report.left_out[:100]] if report.done else status.left_out
+    return replace(after, has_copied=report.has_copied, left_out=left_out)

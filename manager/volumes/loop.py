@@ -14,7 +14,6 @@ from api.rpc.server import Handler, Peer
 from api.rpc.swarm_methods import NODES, VOLUMES_REPORT
 from api.rules.logins import without_logins
 from api.types.objects import Node, Service
-from api.types.stacks import StackLock
 from api.types.volumeidentity import Inventory
 from api.types.volumelocations import LOCATION_LABEL
 from api.types.volumeorders import VolumeOrders, VolumeReport, VolumeReported
@@ -25,16 +24,38 @@ from base.ids import swarm_id
 from base.taskhealth import RETRY_OBJECT_S
 from manager import operations as ops
 from manager.data import homes, locationrecords, membership, records
+from manager.labels.backuppolicy import has_default
 from manager.labels.definitions import volume_policy
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.volumes import backups, identity, leftbehind, locations, orders, replicated, requests, standby, transfers
+from manager.volumes import (
+    backups,
+    defaultbackups,
+    identity,
+    leftbehind,
+    locations,
+    orders,
+    replicated,
+    requests,
+    standby,
+    transfers,
+)
 
 log = logging.getLogger(__name__)
 
-TABLES: Final = ("services", "tasks", "nodes", "volumesets", "secrets", "data_locations", "site_backup", "site_restore")
+TABLES: Final = (
+    "services",
+    "tasks",
+    "nodes",
+    "volumesets",
+    "secrets",
+    "data_locations",
+    "site_backup",
+    "site_restore",
+    "stack_locks",
+)
 SLEEP_MAX_S: Final = 10.0
 """Expiry of old copies, and the patience with a standby node, are noticed this late."""
 
@@ -247,15 +268,9 @@ def _is_awaiting_data(service: Service) -> bool:
     return service.data is not None and service.data.accepted is not None
 
 
-def _is_being_deployed(view: View, service: Service, now: int) -> bool:
-    """Until a deployment has ended, `--atomic` may return the service to its earlier data."""
-    lock = view.get(StackLock, records.stack_of(service.spec))
-    return lock is not None and bool(lock.revision) and now < lock.expires_at
-
-
 def _is_relevant(service: Service) -> bool:
     labels = service.spec.labels
-    if volume_policy(labels) or LOCATION_LABEL in labels or _is_awaiting_data(service):
+    if volume_policy(labels) or LOCATION_LABEL in labels or _is_awaiting_data(service) or has_default(service):
         return True
     return any(slot.backup is not None for slot in service.slots.values())
 
@@ -302,14 +317,17 @@ def plan(
         if batch.actions:
             break
     written = {action.id for action in batch.actions}
+    is_busy = any(map(defaultbackups.is_running, services))  # default backups run one after another
     for stored_service in services:
         if stored_service.id in written:
             continue  # the view lacks that change, so the service waits for the next round
         with batch.isolate_errors(stored_service.id) as outcome:
             service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
-            service, wake_at = backups.plan_backups(view, service, now, new_id)
+            service, wake_at = backups.plan_backups(view, service, now, new_id, is_busy=is_busy)
+            is_busy = is_busy or defaultbackups.is_running(service)
             wakes.append(wake_at)
-            if _is_awaiting_data(service) and _is_being_deployed(view, service, now):
+            # Until a deployment has ended, `--atomic` may return the service to its earlier data.
+            if _is_awaiting_data(service) and defaultbackups.is_being_deployed(view, service, now):
                 wakes.append(now + NS)
             elif _is_awaiting_data(service):
                 proven_at = records.proven_at(view, service)

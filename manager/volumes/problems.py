@@ -27,6 +27,7 @@ from manager.store.view import View
 from manager.volumes import backups, standby, transfers
 from manager.volumes.locations import needed_directory
 from manager.volumes.replicated import list_sharing_slots
+from manager.volumes.repositorychecks import REPAIR
 from manager.volumes.targets import is_intact, is_ready, nodes_that_block_a_failover
 from manager.volumes.wayback import describe_adoption
 
@@ -95,7 +96,9 @@ def _check_backups(view: View, service: Service, now: int) -> Iterator[Finding]:
                 str(number),
                 what,
                 status.check_error,
-                "it is repeated in an hour. If it fails again, back up to a new repository, and keep the old one",
+                f"{REPAIR}. shoal volume backup {name} then repeats the check"
+                if status.damaged
+                else "it is repeated in an hour",
             )
         if status.waiting:
             what = f"The backup of {name}.{number} waits"

@@ -17,10 +17,11 @@ from manager.controlapi.lookup import find_node, find_service
 from manager.data import origins
 from manager.data.membership import may_run
 from manager.data.volumesets import recovery_commands
+from manager.labels import backuppolicy
 from manager.labels.definitions import MOVE, is_replicated, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.store.view import View
-from manager.volumes import backups, targets, transfers
+from manager.volumes import backups, defaultbackups, repositorychecks, targets, transfers
 
 
 def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> VolumeSet:
@@ -242,6 +243,9 @@ def with_backup(
     service = find_service(view, service_ref)
     backups.repository_of(view, service)  # raises why it has none
     backups.require_site(view)
+    is_default = backuppolicy.has_default(service)
+    if is_default and (node := backuppolicy.find_older_node(view)) is not None:
+        raise Conflict(f"backups without a label begin once node {node.shown_name} is upgraded: shoal node upgrade")
     if is_replicated(service.spec.labels):
         service, slot = backups.choose_requested_member(view, service, slot)
     slots = {n: slot_status for n, slot_status in service.slots.items() if slot_status.home and slot in (0, n)}
@@ -250,11 +254,19 @@ def with_backup(
     } or slots  # at scale 0, those that it had
     if not slots:
         raise NotFound(f"service {service.spec.name} has no volumes" + (f" in slot {slot}" if slot else " yet"))
+    if is_default:
+        slots = {n: slots[n] for n in defaultbackups.select_slots(view, service) if n in slots}
+        if not slots:
+            raise Conflict(
+                f"another service or replica backs up the data of {service.spec.name}; shoal volume ls lists its users"
+            )
     for number, slot_status in slots.items():
         status = slot_status.backup or BackupStatus(since=now)
         if status.run_id:
             run = "check" if status.checking else "backup"
             raise Conflict(f"a {run} of {service.spec.name}.{number} is under way; see shoal volume ls")
         status = replace(backups.record_start(status, slot_status, now, new_id()), new_repository=new_repository)
+        if status.damaged:  # the user may have repaired the repository
+            status = replace(status, checked_at=repositorychecks.AT_ONCE)
         slots[number] = replace(slot_status, backup=status)
     return replace(service, slots=service.slots | slots)

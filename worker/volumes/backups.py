@@ -11,33 +11,44 @@ import hashlib
 import logging
 import socket
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple, TypeVar
+
+from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable
 from api.types.volumeidentity import origin_of_directory, origin_of_volume
 from api.types.volumeorders import BackupOrder, ServeOrder, VolumeReport
 from api.types.volumepeers import Mode, Snapshot
+from base.clock import NS
 from base.ids import swarm_id
 from base.locks import KeyedLocks
 from base.supervise import run_alongside
 from worker.engine.files import pathcalls
 from worker.engine.volumes.options import check_name
+from worker.engine.volumes.pruning import is_plain_directory
+from worker.volumes import headroom
 from worker.volumes.copies import Copies
 from worker.volumes.filesystems import has_reflinks
 from worker.volumes.local import LocalVolumes
 from worker.volumes.replica import Replica
 from worker.volumes.repositories import KnownRepositories
-from worker.volumes.restic import Locked, Restic
+from worker.volumes.restic import Damaged, Locked, Restic
 from worker.volumes.restores import download
 from worker.volumes.source import Source
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
+
 COMMAND_S = 3600.0
 AT_ONCE = 2
+EXTRA_PASSES = 2
+"""Live passes that may show that a default backup fits into its freeze after all."""
+_COPY = "the local copy"
 
 
 async def _do_nothing(*_: object) -> None:
@@ -68,7 +79,27 @@ class Backups:
         observer = observer or Observer()
         restic = Restic(order.repository, self._cache, observer.waiting)
         async with self._hold_slot(observer.turn or asyncio.Event()):
-            return await (self._check_repository if order.check else self._back_up)(order, restic, observer)
+            if order.check or order.share:
+                return await self._check_repository(order, restic, observer)
+            left_out = await self._find_unsupported(order)
+            volumes = [name for name in order.volumes if name not in left_out]
+            binds = {name: path for name, path in order.binds.items() if name not in left_out}
+            if left_out and not volumes and not binds:
+                return VolumeReport(id=order.id, done=True, left_out=left_out)
+            report = await self._back_up(replace(order, volumes=volumes, binds=binds), restic, observer)
+            return replace(report, left_out=left_out)
+
+    async def _find_unsupported(self, order: BackupOrder) -> list[str]:
+        """A spec does not show that a path is a file, or that an external volume is on other storage. That must not
+        cost the service the backup of its other data. What is missing is an error instead."""
+        left_out = []
+        for name in order.optional:
+            if (path := order.binds.get(name)) is not None:
+                if await pathcalls.run(path, partial(_is_no_directory, Path(path))):
+                    left_out.append(name)
+            elif (record := self._local.store.find(name)) is not None and not is_plain_directory(record):
+                left_out.append(name)
+        return left_out
 
     @asynccontextmanager
     async def _hold_slot(self, turn: asyncio.Event) -> AsyncIterator[None]:
@@ -88,9 +119,15 @@ class Backups:
     async def _check_repository(self, order: BackupOrder, restic: Restic, observer: Observer) -> VolumeReport:
         await observer.await_turn()
         self._known.check(order, await restic.find())
-        await restic.check()
-        async with self._copies.temporary_directory(f"restore-{swarm_id()}") as directory:
-            await download(restic, order.check, None, directory)
+        await restic.check(order.share)
+        if order.check:
+            async with self._copies.temporary_directory(f"restore-{swarm_id()}") as directory:
+                try:
+                    await download(restic, order.check, None, directory)
+                except Damaged:
+                    with suppress(ShoalError):
+                        await restic.mark_as_damaged([order.check])
+                    raise
         log.info("backup checked name=%s snapshot=%s", order.name, order.check)
         return VolumeReport(id=order.id, done=True)
 
@@ -106,18 +143,23 @@ class Backups:
         async with self._copies.temporary_directory(
             f"backup-{hashlib.sha256(order.name.encode()).hexdigest()[:16]}"
         ) as directory:
-            replica, contents, freeze_ns = await self._copy_for_backup(order, source, directory, observer)
+            copying = self._copy_for_backup(order, source, directory, observer)
+            replica, contents, freeze_ns = await _spare_disks(order, copying, [(directory, _COPY)])
             await observer.await_turn()
             async with self._repositories.of(order.repository.location):
                 repository_id = repository_id or await restic.find(expected=False) or await restic.create()
-                snapshot = await restic.back_up(directory, contents)
+                # restic's cache and its temporary files are on the disk of the copy.
+                disks = [(directory, _COPY), *await _find_repository_disk(order)]
+                snapshot = await _spare_disks(order, restic.back_up(directory, contents), disks)
         await self._known.remember(order.repository.location, repository_id)
         notices, error, keep = _collect_notices(replica), "", order.keep
         if keep and not contents.files:
-            notices, keep = [*notices, "the snapshot has no files, so no older one was removed"], {}
+            keep = {}
+            if not order.is_default:  # many services never write to a volume that their image declares
+                notices.append("the snapshot has no files, so no older one was removed")
         try:
             async with self._repositories.of(order.repository.location):
-                await restic.forget(order.name, order.owner, contents.data, keep)
+                await restic.forget(contents, keep)
         except Locked as lock:
             notices.append(f"old snapshots are removed with a later backup: {lock.message}")
         except ShoalError as failure:
@@ -148,8 +190,16 @@ class Backups:
             trees = {name: source.tree_path(name) for name in order.volumes}
             replica.originals = {name: tree for name, tree in trees.items() if tree.stat().st_dev == device}
         observer.copying(replica)
-        await replica.describe()
+        sizes = {volume.name: volume.size for volume in await replica.describe()}
+        if order.is_default:
+            copied = sum(size for name, size in sizes.items() if name not in replica.originals)
+            await headroom.require(directory, _COPY, copied)
         await replica.converge(durable=False)
+        if order.is_default:
+            # A backup that is ended leaves its files in the repository. Only a first one is known to need the size.
+            for disk, what in await _find_repository_disk(order):
+                await headroom.require(disk, what, 0 if order.repository_exists else sum(sizes.values()))
+            await _require_short_freeze(order, source, replica)
         if order.command:
             await self._run_command(order)
             await replica.run_pass(Mode.LIVE)  # what the command wrote is not copied during the freeze
@@ -170,6 +220,7 @@ class Backups:
             size=sum(summary.size for summary in replica.summaries.values()),
             digests={name: summary.digest for name, summary in replica.summaries.items()},
             origins=_collect_origins(order, replica),
+            is_default=order.is_default,
         )
         return replica, snapshot, freeze_ns
 
@@ -192,6 +243,37 @@ class Backups:
                 await self._local.run_command(order.container_id, order.command)
         except TimeoutError:
             raise Unavailable(f"the backup command did not finish in {COMMAND_S:g} s") from None
+
+
+def _is_no_directory(path: Path) -> bool:
+    return path.exists() and not path.is_dir()
+
+
+async def _spare_disks(order: BackupOrder, work: Coroutine[Any, Any, T], disks: Sequence[tuple[Path, str]]) -> T:
+    return await (headroom.guard(work, disks) if order.is_default else work)
+
+
+async def _find_repository_disk(order: BackupOrder) -> list[tuple[Path, str]]:
+    """As for `headroom.guard`; empty unless the repository is a directory. Its data may be on a disk of its own."""
+    location = order.repository.location
+    if not location.startswith("/"):
+        return []
+    data = Path(location, "data")
+    return [(data if await pathcalls.run(location, data.is_dir) else Path(location), f"the repository {location}")]
+
+
+async def _require_short_freeze(order: BackupOrder, source: Source, replica: Replica) -> None:
+    """A live pass does the work of the frozen one. If that takes too long, a freeze would stop the service for the
+    whole limit every night, and give no snapshot."""
+    limit_s = order.max_freeze_ns / NS
+    for _ in range(EXTRA_PASSES):
+        if source.last_pass_s > limit_s:
+            await replica.run_pass(Mode.LIVE)
+    if source.last_pass_s > limit_s and await source.would_freeze(order.volumes):
+        raise Unavailable(
+            f"copying the last changes takes {source.last_pass_s:.1f} s, which is above the freeze limit of "
+            f"{limit_s:g} s (label shoal.volumes.max-freeze), so the service was not frozen"
+        )
 
 
 def _collect_origins(order: BackupOrder, replica: Replica) -> dict[str, str]:

@@ -1,4 +1,5 @@
-"""Which paths of this host have data, for a deployment that has to place a service with a bind mount."""
+"""Which paths of this host have data, for a deployment that has to place a service with a bind mount, and how a
+restore fills one that has none."""
 
 from __future__ import annotations
 
@@ -8,10 +9,14 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from api.errors import Conflict
 from api.rules.placeholders import PLACEHOLDER_BYTES_MAX, PLACEHOLDERS
+from api.rules.volumenames import old_copy_name, with_suffix
+from base.atomicfile import sync_directory
 from worker.engine.files import openat2, pathcalls
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.root import Root
+from worker.engine.files.tree import remove_tree
 
 DEPTH_MAX: Final = 4
 
@@ -24,6 +29,29 @@ async def with_data(paths: Sequence[str]) -> dict[str, str]:
         if await pathcalls.run(path, partial(_has_data, path)):
             filled[path] = await pathcalls.run(path, partial(os.path.realpath, path))
     return filled
+
+
+def prepare_staging(path: Path) -> Path:
+    """Return a new directory beside `path`, with an empty directory `files`. Blocking.
+
+    Raises Conflict for a path through a symbolic link, which a container or an earlier restore may have put there.
+    """
+    if not path.is_absolute() or path.resolve() != path:
+        raise Conflict(f"{path} leads through a symbolic link, which a restore does not follow")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    staging = path.with_name(with_suffix(f".{path.name}", "restoring"))
+    remove_tree(staging)
+    staging.mkdir(mode=0o700)
+    (staging / "files").mkdir()
+    return staging
+
+
+def install(complete: Path, path: Path, now: int) -> None:
+    """Rename a restored directory to a path without data. A checkout's placeholders there are set aside. Blocking."""
+    if path.exists() and not (path.is_dir() and Root(path).is_empty()):
+        path.rename(path.with_name(old_copy_name(path.name, now)))
+    complete.rename(path)
+    sync_directory(path.parent)
 
 
 def has_files_at(volume: Path, path: str) -> bool:

@@ -11,6 +11,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from api.errors import Conflict, NotFound, ShoalError
 from api.rules.volumenames import old_copy_name
 from api.types.objects import Task
@@ -32,6 +34,7 @@ from worker.volumes.copies import STANDBY, Complete, Copies
 from worker.volumes.local import LocalVolumes
 from worker.volumes.reconnect import repeat_after_outage
 from worker.volumes.replica import Replica
+from worker.volumes.restic import Damaged
 from worker.volumes.restores import replace_volumes
 
 log = logging.getLogger(__name__)
@@ -342,9 +345,9 @@ class Jobs:
             async with self._report_progress(order.id, lambda: replicas[0].progress if replicas else Progress()):
                 report = await self._backups.run(order, Observer(replicas.append, await_turn, show, turn))
         except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
-            report = VolumeReport(id=order.id, error=message_of(error))
+            report = VolumeReport(id=order.id, error=message_of(error), damaged=isinstance(error, Damaged))
             log.warning("backup failed name=%s error=%s", order.name, report.error)
-        await self._report(report)
+        await self._report(replace(report, has_copied=bool(replicas)))
 
 
 def is_old(record: VolumeRecord, order: SetAsideOrder) -> bool:

@@ -59,6 +59,15 @@ class LocalVolumes:
         """The running and paused containers that mount one of the volumes."""
         return await self._containers.list(filters={"volume": list(names)}) if names else []
 
+    async def list_writers(self, directories: Collection[Path]) -> list[str]:
+        """The IDs of the running containers with a writable bind mount of one of these directories, or within one."""
+        return [
+            container.id
+            for container in (await self._containers.list() if directories else ())
+            for mount in container.mounts
+            if mount.type == "bind" and mount.rw and any(map(Path(mount.source).is_relative_to, directories))
+        ]
+
     async def require_unused(self, names: Collection[str]) -> None:
         for user in await self.list_users(names):
             raise Conflict(f"container {container_name(user)} on node {socket.gethostname()} uses the volume")
@@ -114,8 +123,10 @@ class LocalVolumes:
             raise Conflict("a container mounted the volume during the copy")
 
     @asynccontextmanager
-    async def freeze(self, names: Collection[str], limit_ns: int, also: str = "") -> AsyncIterator[list[int]]:
-        """Pause all containers with the volumes, and the container `also`, for the block. Afterwards the yielded list
+    async def freeze(
+        self, names: Collection[str], limit_ns: int, also: Collection[str] = ()
+    ) -> AsyncIterator[list[int]]:
+        """Pause all containers with the volumes, and the containers `also`, for the block. Afterwards the yielded list
         has the duration in ns.
 
         Raises Unavailable after `limit_ns`, and Conflict if a container ran during the block after all.
@@ -125,7 +136,7 @@ class LocalVolumes:
             mounts = self.store.mount_count(names)
             containers = [
                 *await self.list_users(names),
-                *(await self._containers.list(filters={"id": [also]}) if also else ()),
+                *(await self._containers.list(filters={"id": list(also)}) if also else ()),
             ]
             users = [*{user.id for user in containers if user.state == "running"}]
             began = loop.time()

@@ -11,7 +11,8 @@ from pathlib import Path
 from api.errors import Internal, ShoalError, Upstream
 from api.types.container import TASK_ID_LABEL
 from api.types.mountsharing import bound_device
-from api.types.volumepeers import Query, QueryResult, Snapshot, VolumeInfo
+from api.types.volumepeers import FILE, Query, QueryResult, Snapshot, VolumeInfo
+from worker.engine.files import pathcalls
 from worker.engine.volumes.pruning import is_plain_directory
 from worker.volumes import directories
 from worker.volumes.backups import Backups
@@ -23,6 +24,11 @@ log = logging.getLogger(__name__)
 
 SIZES_S = 5.0
 """Volumes that are not measured by then are listed without a size."""
+
+
+async def _describe_path(path: str, real: str) -> VolumeInfo:
+    is_file = await pathcalls.run(path, Path(real).is_file)
+    return VolumeInfo(name=path, driver=FILE if is_file else "bind", path=real)
 
 
 class NodeVolumes:
@@ -66,13 +72,14 @@ class NodeVolumes:
                 return QueryResult(images=[image for image in query.images if self._has_image(image)])
             if query.paths:
                 filled = await directories.with_data(query.paths)
-                return QueryResult(
-                    volumes=[VolumeInfo(name=path, driver="bind", path=real) for path, real in filled.items()]
-                )
+                return QueryResult(volumes=[await _describe_path(path, real) for path, real in filled.items()])
             if query.subdirectories:
                 return QueryResult(volumes=await self._filled_subdirectories(query.subdirectories))
             if query.repository is None:
                 return QueryResult(volumes=await self._list_volumes(sizes=query.sizes))
+            if query.restore is not None and query.restore.directory:
+                await self.restores.restore_directory(query.repository, query.restore)
+                return QueryResult()
             if query.restore is not None:
                 return QueryResult(set_aside=await self.restores.restore(query.repository, query.restore))
             return QueryResult(snapshots=await self.restores.snapshots(query.repository))

@@ -40,6 +40,12 @@ T = TypeVar("T")
 TAG = "shoal"
 FAILED = "-failed"
 """Is appended to the first tag of a failed backup's snapshot. Retention, and earlier releases, then pass it by."""
+DEFAULT = "default"
+"""A further tag of the snapshots that no label has asked for. The site's retention selects by it."""
+DAMAGED = "damaged"
+"""A further tag of the failed snapshots that need a damaged file."""
+SEARCHED_AT_ONCE = 10
+"""Snapshots. restic prints a line for each of their files that is affected."""
 LOCK_EXPIRY_S = 30 * 60
 """restic takes any lock for stale after this time."""
 LOCK_WAIT_S = 35 * 60
@@ -65,6 +71,8 @@ _DAMAGED = re.compile(
     re.IGNORECASE,
 )
 """restic also says "repository contains errors" if it could not download a file. These reasons show damage."""
+_PACK = re.compile(r"\bpack (?:ID does not match, want )?([0-9a-f]{8,64})", re.IGNORECASE)
+_PACKS_MAX = 1000
 _CHECK_OUTPUT_BYTES = 64 << 20
 """A check prints a line for each faulty data file, and any of its lines may show damage."""
 REPAIR = "run restic repair index (before restic 0.16, rebuild-index), and back up again"
@@ -101,6 +109,10 @@ class ListedSnapshot(msgspec.Struct):
     """Its first ID, if its tags were changed."""
 
 
+class _Match(msgspec.Struct):
+    snapshot: str = ""
+
+
 class _Config(msgspec.Struct):
     id: str
 
@@ -123,6 +135,9 @@ class Locked(Upstream):
 
 class Damaged(Upstream):
     """A check has found files that are missing or have changed."""
+
+    packs: Sequence[str] = ()
+    """The IDs of those data files, as far as restic has named them."""
 
 
 class _Refused(Upstream):
@@ -224,9 +239,7 @@ class Restic:
         facts = {"node": contents.node.replace(",", "-"), "files": contents.files, "size": contents.size}
         facts |= {f"{_DIGEST}{name}": digest for name, digest in contents.digests.items()}
         facts |= {f"{_ORIGIN}{name}": origin for name, origin in contents.origins.items()}
-        tags = ",".join(
-            [_format_tags(contents.owner, contents.data), *(f"{name}={value}" for name, value in facts.items())]
-        )
+        tags = ",".join([_format_tags(contents), *(f"{name}={value}" for name, value in facts.items())])
         options = ["--json", "--quiet", "--force", f"--host={contents.name}", f"--tag={tags}", f"--time={time}"]
         return await self._make_snapshot(TAG, [*options, "--", *contents.volumes], directory, contents.files)
 
@@ -298,18 +311,41 @@ class Restic:
             )
         raise Upstream(f"restic check failed: {programs.first_lines(errors) or f'exit code {code}'}")
 
-    async def forget(self, name: str, owner: str, data: str, keep: Mapping[str, int]) -> None:
+    async def forget(self, like: Snapshot, keep: Mapping[str, int]) -> None:
         """Only snapshots of the same owner and the same volumes: those of empty volumes must not displace the ones with
         data. Raises Locked, and does not wait."""
         if keep:
             rules = backups.format_retention_flags(keep)
-            selection = ["--group-by=host", f"--host={name}", f"--tag={_format_tags(owner, data)}"]
+            selection = ["--group-by=host", f"--host={like.name}", f"--tag={_format_tags(like)}"]
             await self._run_command(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
 
     async def check(self, share: tuple[int, int] | None = None) -> None:
         """The structure, and the content of one of several shares of the files. Raises Damaged."""
         reading = [f"--read-data-subset={share[0]}/{share[1]}"] if share is not None else []
-        await self._run_command(["check", "--quiet", *reading])
+        try:
+            await self._run_command(["check", "--quiet", *reading])
+        except Damaged as damage:
+            try:
+                await self.mark_as_damaged(await self._find_users(damage.packs))
+            except ShoalError as error:  # the damage is the result in any case
+                log.warning("failed to mark the damaged snapshots error=%s", error.message)
+            raise
+
+    async def _find_users(self, packs: Sequence[str]) -> list[str]:
+        """Return the snapshots of volumes that need one of these data files, and are not marked yet."""
+        listed = await self._list(TAG) if packs else []
+        unmarked, users = [snapshot.id for snapshot in listed if DAMAGED not in snapshot.tags], set()
+        for start in range(0, len(unmarked), SEARCHED_AT_ONCE):
+            selection = [f"--snapshot={snapshot}" for snapshot in unmarked[start : start + SEARCHED_AT_ONCE]]
+            data = await self._run_command(["find", "--json", "--no-lock", "--pack", *selection, "--", *packs])
+            users |= {match.snapshot for match in decoded_output(data.strip() or b"[]", list[_Match])}
+        return [snapshot for snapshot in unmarked if snapshot in users]
+
+    async def mark_as_damaged(self, snapshots: Sequence[str]) -> None:
+        """They stay, because a repair may bring the file back. They get other IDs."""
+        if snapshots:
+            tags = [f"--remove={TAG}", f"--add={TAG}{FAILED},{DAMAGED}"]
+            await self._run_command(["tag", "--quiet", *tags, "--", *snapshots], wait_s=0)
 
     async def snapshots(self) -> list[Snapshot]:
         """Oldest first."""
@@ -330,7 +366,8 @@ class Restic:
         words = ["restore", "--quiet", "--no-lock", "--target=.", *selected, "--", snapshot]
         code, _, errors = await self._run_once(words, directory)
         if code or "ignoring error" in errors:  # old releases of restic exit with 0 then
-            raise Upstream(f"restic restore failed: {programs.first_lines(errors)}")
+            kind = Damaged if _DAMAGED.search(errors) else Upstream
+            raise kind(f"restic restore failed: {programs.first_lines(errors)}")
 
     async def _run_command(
         self, words: Sequence[str], directory: Path | None = None, wait_s: float = LOCK_WAIT_S
@@ -352,7 +389,9 @@ class Restic:
             async with run_alongside(self._note_lock_acquired_after(wait_s)):
                 code, data, errors = await self._run_once(words, directory)
         if code and words[0] == "check" and _DAMAGED.search(errors):
-            raise Damaged(f"the repository is damaged: {programs.first_lines(errors)}")
+            damage = Damaged(f"the repository is damaged: {programs.first_lines(errors)}")
+            damage.packs = _list_damaged_packs(errors)
+            raise damage
         if code:
             raise Upstream(f"restic {words[0]} failed: {programs.first_lines(errors) or f'exit code {code}'}")
         return data
@@ -465,8 +504,14 @@ def _memory_settings() -> dict[str, str]:
     return {"GOGC": "20", "GOMAXPROCS": str(cpus)}
 
 
-def _format_tags(owner: str, data: str) -> str:
-    return f"{TAG},owner={owner},data={data}"
+def _list_damaged_packs(errors: str) -> list[str]:
+    """Not those that restic only failed to download."""
+    lines = filter(_DAMAGED.search, errors.splitlines())
+    return sorted({match[1] for line in lines if (match := _PACK.search(line))})[:_PACKS_MAX]
+
+
+def _format_tags(snapshot: Snapshot) -> str:
+    return f"{TAG},owner={snapshot.owner},data={snapshot.data}" + (f",{DEFAULT}" if snapshot.is_default else "")
 
 
 def _to_snapshot(snapshot: ListedSnapshot) -> Snapshot:
@@ -485,6 +530,8 @@ def _to_snapshot(snapshot: ListedSnapshot) -> Snapshot:
         digests={name.removeprefix(_DIGEST): value for name, value in tags.items() if name.startswith(_DIGEST)},
         origins={name.removeprefix(_ORIGIN): value for name, value in tags.items() if name.startswith(_ORIGIN)},
         failed=TAG + FAILED in snapshot.tags,
+        damaged=DAMAGED in snapshot.tags,
+        is_default=DEFAULT in snapshot.tags,
     )
 
 

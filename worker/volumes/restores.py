@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import socket
 import time
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
-from api.errors import Internal, NotFound, Upstream
+from api.errors import Conflict, Internal, NotFound, Upstream
 from api.rules.volumenames import is_bind_name, old_copy_name
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import Repository
@@ -17,8 +19,10 @@ from base.clock import NS
 from base.ids import swarm_id
 from base.supervise import to_its_end
 from worker.engine.files.root import Root
+from worker.engine.files.tree import remove_tree
 from worker.engine.volumes.model import VolumeRecord
 from worker.engine.volumes.options import check_name
+from worker.volumes import directories
 from worker.volumes.copies import Copies
 from worker.volumes.filesystems import flush, require_space
 from worker.volumes.indexes import Index
@@ -65,6 +69,28 @@ class Restores:
                 await to_its_end(store.install(record, directory / name))
         return await to_its_end(replace_volumes(self._local, replaced, now + 1))
 
+    async def restore_directory(self, repository: Repository, order: RestoreOrder) -> None:
+        """The directory appears only when it is complete, and never in the place of data."""
+        (name,) = order.names
+        check_name(name)
+        path, restic = Path(order.directory), Restic(repository, self._cache)
+        await _require_free(order.directory)
+        await restic.open()
+        # Beside the path, so that a rename installs it. The next attempt removes what a crash has left.
+        staging = await asyncio.to_thread(directories.prepare_staging, path)
+        try:
+            await download(restic, order.snapshot, [name], staging / "files")
+            await flush(staging)
+            await _require_free(order.directory)
+            await to_its_end(asyncio.to_thread(directories.install, staging / "files" / name, path, time.time_ns()))
+        finally:
+            await to_its_end(asyncio.to_thread(remove_tree, staging))
+
+
+async def _require_free(path: str) -> None:
+    if await directories.with_data([path]):
+        raise Conflict(f"{path} on node {socket.gethostname()} has files, which a restore never replaces")
+
 
 async def download(
     restic: Restic, snapshot_id: str, names: Sequence[str] | None, directory: Path, *, is_replicated: bool = False
@@ -80,7 +106,7 @@ async def download(
     try:
         await Watchdog(directory).run(restic.restore(snapshot_id, names, directory), stall_s=float("inf"))
     except Upstream as error:
-        raise Upstream(
+        raise type(error)(
             f"snapshot {snapshot_id} did not restore: {error.message}. If the cause has passed, try again. "
             f"{previous}. {REPOSITORY_ADVICE}"
         ) from None

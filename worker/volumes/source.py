@@ -38,7 +38,9 @@ class Source:
     """Serves the passes of one order, and keeps their checksums."""
 
     def __init__(self, local: LocalVolumes, binds: Mapping[str, Path] | None = None, container_id: str = "") -> None:
-        """`binds`: host directories to copy beside the volumes, and the container that has to be frozen for them."""
+        """`binds`: host directories to copy beside the volumes, and a container that has to be frozen for them."""
+        self.last_pass_s = 0.0
+        """How long the last pass would have frozen the containers."""
         self._local = local
         self._binds = binds or {}
         self._container_id = container_id
@@ -92,11 +94,19 @@ class Source:
             async with local.keep_unused(names):
                 await self._send(stream, request, volumes)
         else:
-            async with local.freeze(names, order.max_freeze_ns, self._container_id) as duration:
+            async with local.freeze(names, order.max_freeze_ns, await self._list_bind_users()) as duration:
                 await self._send(stream, request, volumes)
             freeze_ns = duration[0]
         faultpoint.reach("copy.served")
         await stream.send(PassResult(freeze_ns=freeze_ns))
+
+    async def _list_bind_users(self) -> list[str]:
+        """Other replicas and services may write to the same directories."""
+        writers = await self._local.list_writers(list(self._binds.values()))
+        return [*writers, *([self._container_id] if self._container_id else [])]
+
+    async def would_freeze(self, volumes: Sequence[str]) -> bool:
+        return bool(await self._local.list_users(volumes) or await self._list_bind_users())
 
     @asynccontextmanager
     async def connect(self, order: ServeOrder) -> AsyncIterator[PeerStream]:
@@ -134,6 +144,7 @@ class Source:
         for (_, kind), tree in {tree_kind: tree for tree, tree_kind in kinds.items()}.items():
             if live or kind not in filesystems.TIMES_AT_WRITE:
                 await filesystems.flush(tree)  # then the next write through mmap changes the file's ctime again
+        began = time.monotonic()
         owner, initial = self._local.store.owner, request.initial and live
         await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, indexed=True, initial=initial))
         for volume, tree in zip(volumes, trees, strict=True):
@@ -151,6 +162,7 @@ class Source:
                 reflinks=volume.name in request.reflinks,
             )
             await rsync.send(stream, tree)
+        self.last_pass_s = time.monotonic() - began
 
 
 async def _require_only_tasks(names: Sequence[str], local: LocalVolumes) -> None:

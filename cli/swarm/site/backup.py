@@ -11,6 +11,7 @@ from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
 from api.types.site import (
     CHECK_HINT,
     CHECK_WEEKS,
+    DATA_HINT,
     SiteForgetBody,
     SiteForgetView,
     SiteReport,
@@ -51,9 +52,9 @@ def show_status(client: Client, args: argparse.Namespace) -> str:
         ("Last backup:", f"{report.snapshot}, {format_age(report.time, now)} old" if report.time else "none"),
         ("Last check:", f"{checked}; the checks read the whole repository in {CHECK_WEEKS} weeks"),
     ]
-    if report.unchecked:
-        names = ", ".join(report.unchecked)
-        rows.append(("Not checked:", f"the own repositories of {names}; add the label shoal.backup.check=@weekly"))
+    if report.removed_services:
+        counts = ", ".join(f"{name} ({count})" for name, count in report.removed_services.items())
+        rows.append(("Removed services:", f"the snapshots of {counts} stay; shoal volume backups NAME lists them"))
     if failure := _describe_failure(report):
         rows.append(("Problem:", failure))
     if not report.missing_data:
@@ -105,12 +106,14 @@ def _await_backup(client: Client, timeout_s: float) -> str:
     """The managers end a run whose node has gone, and a new leader repeats an unfinished one."""
     poll, lock = Poll(timeout_s, POLL_S), ""
     with show_elapsed_time("backing up the site"):
-        while (report := report_of(client)).pending:
+        while (report := report_of(client)).pending or (report.pending_data and not report.error):
             if report.waiting not in ("", lock):
                 output.note(output.make_printable(f"the backup waits: {report.waiting}"))
             lock = report.waiting
             if poll.expired:
                 reason = f"It waits: {lock}" if lock else "It may wait for backups in shoal volume ls"
+                if not report.pending:
+                    reason = f"The data of {', '.join(report.pending_data)} is left"
                 raise Unavailable(
                     f"the backup has not ended after {timeout_s:g} s, and continues in the background. {reason}. "
                     f"shoal site shows its result"
@@ -133,6 +136,8 @@ def _describe_failure(report: SiteReport) -> str:
         return f"the last check could not read the backup: {report.check_error}. Hint: {CHECK_HINT}"
     if report.missing_builds:
         return f"snapshot {report.snapshot} lacks the build of {', '.join(report.missing_builds)}, which no node has"
+    if report.data_error:
+        return f"the backup lacks the data of {report.data_error}. Hint: {DATA_HINT}"
     return ""
 
 

@@ -46,12 +46,20 @@ def _build_parser() -> Parser:
     )
     _add_source(setting, required=False)
     setting.add_argument("--key-file", type=Path, metavar="FILE", help="the key of the state; created if it is missing")
-    retention = f"the site's snapshots to keep, or {KEEP_ALL} (default {DEFAULT_KEEP})"
+    retention = (
+        f"the snapshots to keep of the state and of data without a label, or {KEEP_ALL} (default {DEFAULT_KEEP})"
+    )
     setting.add_argument("--keep", default="", metavar="RULES", help=retention)
     setting.add_argument("--new-repository", action="store_true", help="accept another repository at the same location")
     setting.add_argument("-y", "--yes", action="store_true", help="confirm that you have stored the key")
     command("off", backup.turn_off, "stop backing up the site", "")
-    backing_up = command("backup", backup.back_up, "back up the state and the builds now", "", "--check")
+    backing_up = command(
+        "backup",
+        backup.back_up,
+        "back up the state, the builds, and data without a snapshot of the last day",
+        "",
+        "--check",
+    )
     backing_up.add_argument("--check", action="store_true", help="also read the whole repository, and remove old ones")
     for awaiting in (setting, backing_up):
         limit = f"how long to wait for the backup (default {BACKUP_TIMEOUT_S})"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from api.types.labels import DISPOSABLE
-from api.types.site import NO_BACKUP, SCHEDULED, MissingData, SiteReport
+from api.types.site import NO_BACKUP, SCHEDULED, SET_UP_HINT, MissingData, SiteReport
 from cli.swarm.common.times import format_age
 
 
@@ -28,10 +28,10 @@ def find_warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
     if report.rehearsal or report.replaced_by:
         return
     if report.services and not report.repository:
-        yield "the site has no backup, so the loss of its hosts would be final", "set it up with shoal site set"
+        yield "the site has no backup, so the loss of its hosts would be final", SET_UP_HINT
     groups: dict[tuple[str, str], list[MissingData]] = {}
     for row in report.missing_data:
-        if row.state in (NO_BACKUP, SCHEDULED):
+        if row.state in (NO_BACKUP, SCHEDULED) and row.hint != SET_UP_HINT:
             groups.setdefault((row.state, row.hint), []).append(row)
     for (state, hint), rows in sorted(groups.items()):
         services = ", ".join(sorted({service for row in rows for service in row.services}))

@@ -7,14 +7,13 @@ from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
 from api.types.system import StalledPath
-from api.types.usage import HostFinding, is_tight
+from api.types.usage import FEW_INODES, HostFinding, is_tight
 from base.hostsocket import DOCKER
 
 CONNECTIONS: Final = 0.9
 """Part of the capacity of connection tracking. Beyond this, packets are about to be dropped."""
 OPEN_FILES: Final = 0.8
 """Part of the daemon's limit of open files. Beyond this, starts are about to fail."""
-FEW_INODES: Final = 50_000
 CLOCK_S, CLOCK_BAD_S = 5.0, 60.0
 RESTORED_S: Final = 3600.0
 """How long the repair of a kernel setting is reported."""

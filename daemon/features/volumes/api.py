@@ -384,6 +384,10 @@ class VolumeApi:
             newer=plan.newer,
         )
 
+    async def restore_directory(self, node_id: str, repository: Repository, order: RestoreOrder) -> None:
+        """Only for a site's restore, which has the path from the saved state. No request of the API can name one."""
+        await self._query_node(await self._store_view(), node_id, Query(repository=repository, restore=order))
+
     async def _prepare_restore(self, view: View | None, body: BackupBody) -> _Restore:
         """Changes nothing."""
         _required_name(body)
@@ -461,11 +465,12 @@ def _required_name(body: BackupBody) -> str:
 def _resolve_repository(view: View | None, body: BackupBody) -> Repository:
     if not body.repository:
         service: Service | None = view.service_named(body.name) if view is not None else None
-        if view is None or service is None or body.secret or body.credentials:
-            raise InvalidArgument(
-                "name a service with the label shoal.backup on a manager, or give --repository with its credentials"
-            )
-        return backups.last_repository_of(view, service)
+        if view is not None and not body.secret and not body.credentials:
+            if service is not None:
+                return backups.last_repository_of(view, service)
+            if (site := view.site_backup()) is not None:  # it keeps the snapshots of removed services
+                return backups.stored_repository(view, site.settings.location, site.settings.credentials)
+        raise InvalidArgument("name a service with backups on a manager, or give --repository with its credentials")
     settings.check_location(body.repository)
     if body.secret and view is not None:
         return backups.repository_with(view, body.repository, body.secret)

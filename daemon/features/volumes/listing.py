@@ -17,10 +17,13 @@ from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVo
 from base.clock import NS, rfc3339nano
 from manager.data import origins
 from manager.data.membership import may_run
-from manager.labels.volumelabels import bind_sources, volume_names
+from manager.labels import backuppolicy
+from manager.labels.backuppolicy import bind_sources, has_backups
+from manager.labels.volumelabels import volume_names
 from manager.store.view import View
 from manager.volumes.locations import find_constrained_services
 from manager.volumes.problems import may_take_writes
+from manager.volumes.repositorychecks import describe_damage
 from manager.volumes.wayback import describe_way_back
 
 UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"
@@ -74,7 +77,10 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
                     listed_row.named_by = [*listed_row.named_by, service.spec.name]
         for node_id, number, label in places:
             slot = service.slots.get(number)
-            names = [*volume_names(service, number), *bind_sources(service, number)]
+            names = [
+                *volume_names(service, number),
+                *(bind_sources(service, number) if has_backups(view, service) else ()),
+            ]
             present = (
                 origins.origins_of_slot(view, service, number) if slot is not None and slot.backup is not None else {}
             )
@@ -82,10 +88,9 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
                 if is_bind_name(entry.name):
                     entry.driver, rows[node_id, entry.name] = "bind", entry
                 entry.slots = [*entry.slots, label]
-                if slot is not None and slot.backup is not None and slot.home == node_id:
-                    backup = _backup_view(
-                        slot.backup, _find_slot_ahead(view, slot.backup), entry.name, present.get(entry.name, "")
-                    )
+                is_covered = is_bind_name(entry.name) or entry.name in backuppolicy.volume_names(service, number)
+                if slot is not None and slot.backup is not None and slot.home == node_id and is_covered:
+                    backup = _backup_view(view, slot.backup, entry.name, present.get(entry.name, ""))
                     entry.backups = entry.backups | {label: backup}
                     # A slot that was scaled away keeps its last status, which says nothing about later backups.
                     rank = (not slot.removed_at, slot.backup.started_at)
@@ -161,7 +166,11 @@ def _find_slot_ahead(view: View, status: BackupStatus) -> str:
     return min(runs, default=(0, ""))[1]
 
 
-def _backup_view(status: BackupStatus, ahead: str, volume: str, origin: str) -> BackupView:
+def _backup_view(view: View, status: BackupStatus, volume: str, origin: str) -> BackupView:
+    ahead, error = _find_slot_ahead(view, status), status.error
+    # restic does not store again what it believes to have, so a new snapshot shares the damage.
+    if not error and status.snapshot and (damage := describe_damage(view, status)):
+        error = f"snapshot {status.snapshot} was made, but may not restore: {damage}"
     names = [] if is_bind_name(volume) and not status.origins else status.volumes  # 0.4.0 recorded no directories
     if not origins.has_data(names, status.origins, volume, origin):
         status = replace(status, snapshot="", taken_at=0, freeze_ns=0, notice="")  # that snapshot is of other data
@@ -170,7 +179,7 @@ def _backup_view(status: BackupStatus, ahead: str, volume: str, origin: str) -> 
         snapshot=status.snapshot,
         time=time_text(status.taken_at),
         freeze_seconds=status.freeze_ns / NS,
-        error=status.error,
+        error=error,
         running=bool(status.run_id) and not status.checking,
         progress=_progress_view(progress) if status.run_id else None,
         waiting=status.waiting or (f"{ahead} uses the repository" if ahead else ""),

@@ -11,7 +11,7 @@ from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet
 from api.types.volumeviews import BackupBody
 from manager.data import origins
-from manager.data.failedbackups import without_failed
+from manager.data.failedbackups import describe_damaged, without_failed
 from manager.labels.definitions import is_replicated
 from manager.store.view import View
 from manager.volumes.requests import is_scaled_away
@@ -86,7 +86,12 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     """
     swarm = _own_swarm(view, snapshots)
     if not body.snapshot:
-        snapshots = without_failed(snapshots)
+        usable = without_failed(snapshots)
+        # Another swarm's data must not take the place of this one's.
+        damage = describe_damaged([snapshot for snapshot in snapshots if snapshot.owner == swarm or not usable])
+        if damage and not any(snapshot.owner == swarm for snapshot in usable):
+            raise Conflict(f"{body.name} has no usable backup: {damage}")
+        snapshots = usable
     candidates = _select_candidates(snapshots, body, swarm, node, _snapshots_of_removed_slots(view, body, snapshots))
     newest = candidates[-1]
     service = view.service_named(body.name) if view is not None else None

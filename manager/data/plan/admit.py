@@ -58,6 +58,7 @@ def admit(view: View, survey: Survey, stack: str, request: DataRequest, this_nod
     stored = {}
     for service in plan.services:
         record = _declared_record(service, counts.get(service.name))
+        record = replace(record, project_paths=unprotected.list_project_paths(plan, service))
         if record.mounts or record.accepted:
             stored[service.name] = record
     for name, earlier in plan.result.replaces.items():

@@ -1,49 +1,61 @@
-"""Warns about new data that no backup would have. Pure."""
+"""Tells the default backups which directories are a project's, and names new data that no backup can have. Pure."""
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from api.rules import backuplabels
-from api.types.labels import BACKUP, BACKUP_REPOSITORY, DISPOSABLE
-from api.types.mountsharing import is_local_volume
-from api.types.swarm import ServiceSpec
+from api.types.labels import BACKUP, DISPOSABLE
+from api.types.objects import Service
+from api.types.volumepeers import FILE
 from manager.data.places import Place, places_of
-from manager.data.plan.state import Plan
-from manager.labels import disposable
+from manager.data.plan.state import Plan, Planned
+from manager.labels import backuppolicy, disposable
+
+
+def list_project_paths(plan: Plan, service: Planned) -> list[str]:
+    """As `DataRecord.project_paths`. Earlier ones stay with their mounts, because a rollback reads no file."""
+    if backuppolicy.find_older_node(plan.view) is not None:
+        return service.record.project_paths
+    # After a rename that is rolled back, only the other service's record has them.
+    known = {path for record in (service.record, *plan.records.values()) for path in record.project_paths}
+    places = {mount.place for mount in (*service.mounts, *service.record.mounts)}
+    return sorted(places & {*known, *service.given.project_paths})
 
 
 def check(plan: Plan) -> None:
     """Only the deployment that adds the data warns. Afterwards, `shoal status` and `shoal site` list it."""
     if plan.request.is_rollback:
         return
-    has_repository = plan.view.site_backup() is not None
-    # Data that a present service has is not new, and one service's schedule covers all that share a volume.
-    excused = {place.name for service in plan.others for place in places_of(service.spec)}
-    for spec in (*(service.spec for service in plan.services), *plan.request.unselected):
-        excused |= {place.name for place in places_of(spec) if backuplabels.covers_mount(spec.labels, place.mount)}
-    for service in plan.services:
-        for place in service.places:
-            if place.name not in excused and _needs_backup(service.spec, place):
-                plan.result.warnings.append(_describe(service.spec, place, has_repository=has_repository))
+    # One service's backups cover all that share the data.
+    services = [Service(id="", spec=spec) for spec in plan.request.unselected]
+    files = {row.name for row in plan.survey.copies if row.driver == FILE}
+    for planned in plan.services:
+        directories = [path for path in planned.given.project_paths if path not in files]
+        services.append(Service(id="", spec=planned.spec, data=replace(planned.record, project_paths=directories)))
+    by_label = {name for service in services if BACKUP in service.spec.labels for name in _covered_places(service)}
+    covered = {name for service in services for name in _covered_places(service)}
+    present = {place.name for service in plan.others for place in places_of(service.spec)}
+    new = [(service, place) for service in plan.services for place in service.places if _needs_backup(service, place)]
+    new = [(service, place) for service, place in new if place.name not in present]
+    sentences = []
+    if plan.view.site_backup() is None and any(place.name in covered - by_label for _, place in new):
+        sentences.append("the stack's data has no backup until shoal site set gives the site a repository")
+    if uncovered := [f"{place.target} of {service.name}" for service, place in new if place.name not in covered]:
+        sentences.append(
+            f"no backup covers {', '.join(uncovered)}. Use a named volume of a replicated service, or list a "
+            f"directory in the label {backuplabels.BINDS}. If you can lose the data, list it in the label {DISPOSABLE}"
+        )
+    if sentences:
+        plan.result.warnings.append("; ".join(sentences))
 
 
-def _needs_backup(spec: ServiceSpec, place: Place) -> bool:
+def _covered_places(service: Service) -> set[str]:
+    return {place.name for place in places_of(service.spec) if backuppolicy.covers(service, place.mount)}
+
+
+def _needs_backup(service: Planned, place: Place) -> bool:
     """A volume on other storage, such as NFS, is backed up there."""
-    is_on_node = place.mount.type == "bind" or is_local_volume(place.mount)
-    return is_on_node and not place.mount.read_only and not disposable.covers_path(spec.labels, place.target)
-
-
-def _describe(spec: ServiceSpec, place: Place, *, has_repository: bool) -> str:
-    if not backuplabels.can_cover_mount(spec, place.mount):
-        remedy = f"Mount it in a replicated service with the label {BACKUP}"
-    elif place.mount.type == "bind":
-        paths = ",".join([*backuplabels.included_binds(spec.labels), place.target])
-        schedule = "" if BACKUP in spec.labels else f"{BACKUP}=@daily and "
-        remedy = f"Set {schedule}{backuplabels.BINDS}={paths}"
-    else:
-        remedy = f"Set {BACKUP}=@daily"
-    if not has_repository and BACKUP_REPOSITORY not in spec.labels:
-        remedy += ", after shoal site set has given the site a repository"
     return (
-        f"{spec.name}: its data at {place.target} has no backup. {remedy}. If you can lose that data, add its "
-        f"path to the label {DISPOSABLE}"
+        place.is_local and not place.mount.read_only and not disposable.covers_path(service.spec.labels, place.target)
     )

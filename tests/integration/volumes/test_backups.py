@@ -131,7 +131,7 @@ async def test_snapshots_of_the_same_second_keep_their_order(location, tmp_path)
         made[time] = await restic.back_up(tmp_path, contents)
     assert [(snapshot.time, snapshot.id) for snapshot in await restic.snapshots()] == sorted(made.items())
 
-    await restic.forget("db.1", owner="", data="", keep={"last": 1})
+    await restic.forget(Snapshot(id="", name="db.1", time=0, volumes=[]), {"last": 1})
     assert [snapshot.id for snapshot in await restic.snapshots()] == [made[max(times)]]
 
 

@@ -327,7 +327,8 @@ async def test_a_rehearsal_sends_and_writes_nothing_until_it_takes_over(sites, l
     await asyncio.sleep(3)
     view = new.store.view()
     restic = Restic(repository_of(view, view.service_named("db")), location.with_name("cache"))
-    for writing in (restic.check(), restic.create(), restic.forget("db.1", "", "", {"last": 1})):
+    like = Snapshot(id="", name="db.1", time=0, volumes=[])
+    for writing in (restic.check(), restic.create(), restic.forget(like, {"last": 1})):
         with pytest.raises(Forbidden, match="read-only"):
             await writing
     with pytest.raises(Conflict, match="is a rehearsal"):

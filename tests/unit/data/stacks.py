@@ -137,7 +137,7 @@ class Swarm:
         )
         admission = admit(self.view, Survey(copies, silent), stack.name, request, this_node)
         # All new data without a backup gets this warning, which has its own test in the simulation.
-        admission.plan.warnings = [text for text in admission.plan.warnings if " has no backup. " not in text]
+        admission.plan.warnings = [text for text in admission.plan.warnings if not is_about_backups(text)]
         dataplan.apply_placements(admission.plan, stack)
         return admission
 
@@ -174,3 +174,7 @@ def plan(stack, *volumes, directories=(), before=None, homes=None, locations=Non
 def texts(found, *codes):
     """Of a plan's refusals."""
     return [refusal.text for refusal in found.refusals if refusal.code in (codes or RefusalCode)]
+
+
+def is_about_backups(warning):
+    return "has no backup until" in warning or warning.startswith("no backup covers")
