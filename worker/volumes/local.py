@@ -63,7 +63,7 @@ class LocalVolumes:
         """The IDs of the running containers with a writable bind mount of one of these directories, or within one."""
         return [
             container.id
-            for container in (await self._containers.list() if directories else ())
+            for container in (await self._containers.list(filters={}) if directories else ())
             for mount in container.mounts
             if mount.type == "bind" and mount.rw and any(map(Path(mount.source).is_relative_to, directories))
         ]

@@ -126,7 +126,7 @@ def test_the_commands_of_the_get_started_guide_work(lab, tmp_path):
 
     assert deployed.endswith("version 1\n")
     (warning,) = re.findall(r"warning: .*", deployed + secured)
-    assert "shop_db: its data at /data has no backup" in warning
+    assert "has no backup until shoal site set" in warning
     assert "https://shop.example.com  " in secured
     assert secured.endswith("version 2\n")
     assert re.findall(r"^version \d$", updated, re.MULTILINE) == ["version 2", "version 1"]

@@ -10,6 +10,7 @@ import shutil
 import pytest
 
 from lab import hosts, swarm
+from lab.guide import FIRST_GUIDE, blocks
 from lab.lab import running
 from lab.paths import NEWER, VENV_BIN, newer
 from tests.e2e.client import ModernDocker
@@ -117,6 +118,38 @@ def test_one_repository_brings_back_the_rows_the_build_and_the_certificate(lab, 
     until(lambda: not user.report("m2")["Pending"], what="the new swarm's own backup")
     listed = json.loads(user.shoal("m2", "site", "snapshots", "--json"))
     assert len({snapshot["Swarm"] for snapshot in listed}) == 2, user.report("m2")
+
+
+def test_the_first_guides_site_comes_back_whole_without_a_label(lab, tmp_path):
+    """Deployed on its manager, so that `./uploads` is a directory of that host, and not a volume."""
+    user, project = User(lab, tmp_path), tmp_path / "shop"
+    assert "shoal.backup" not in "".join(blocks(FIRST_GUIDE, "sh"))
+    swarm.form(lab, members=["m1", "w1"])
+    files = blocks(FIRST_GUIDE, "sh")[1].partition("shoal deploy")[0]
+    files = files.replace(
+        '    ports: ["8080:80"]\n', '    ports: ["8080:80"]\n    volumes: ["./uploads:/www/uploads"]\n'
+    )
+    lab.run("m1", "sh", "-ec", f"cd {tmp_path}; {files} mkdir uploads; echo photo >uploads/a").check_returncode()
+    deploy = ("deploy", "-f", "shop/compose.yaml")
+    assert user.shoal("m1", *deploy).count("has no backup") == 1
+    user.shoal("m1", "exec", "shop_db", "--", "sh", "-c", "echo first order >/data/orders")
+    before = tasks(lab, "m1", "shop_web") + tasks(lab, "m1", "shop_db")
+
+    assert "warning" not in user.shoal("m1", "site", "set", *user.source, "--yes")
+    assert user.report("m1")["MissingData"] == []
+    assert "backup" not in user.shoal("m1", *deploy)
+    assert tasks(lab, "m1", "shop_web") + tasks(lab, "m1", "shop_db") == before
+    user.destroy("m1", "w1")
+    shutil.rmtree(project)  # the lab's hosts share this directory
+
+    swarm.form(lab, members=["m2", "w2"])
+    user.shoal("m2", "site", "restore", *user.source, "--take-over", "--yes")
+    address = lab.state().hosts["w2"].address
+    served = [lab.run("m3", "curl", "-sm5", f"http://{address}:8080/{path}").stdout for path in ("", "uploads/a")]
+    assert served == ["version 1\n", "photo\n"]
+    assert "first order" in user.shoal("m2", "exec", "shop_db", "--", "cat", "/data/orders")
+    assert "frozen for" in user.shoal("m2", "volume", "backup", "shop_web")
+    assert "warning" not in user.shoal("m2", "site", "backup")
 
 
 def test_the_ingress_network_makes_room_for_a_subnet_of_the_site(lab, tmp_path):

@@ -18,7 +18,7 @@ from aiohttp.test_utils import RawTestServer
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
-from api.errors import Conflict, Internal, InvalidArgument, Upstream
+from api.errors import Conflict, Internal, InvalidArgument, NotFound, Unavailable, Upstream
 from api.rules.volumenames import bind_name
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import BackupOrder, Repository
@@ -28,10 +28,11 @@ from base.supervise import run_alongside
 from lab.paths import XFS_TOOLS
 from tests.integration.volumes.copies import describe_tree, fill, mounted, node_in, volume
 from tests.support.waiting import DEADLINE_S
-from worker.volumes import backups, programs, watchdog
+from worker.volumes import backups, headroom, programs, watchdog
 from worker.volumes.backups import Observer
 from worker.volumes.filesystems import has_reflinks
 from worker.volumes.restic import Damaged, Restic
+from worker.volumes.source import Source
 
 pytestmark = pytest.mark.root
 
@@ -567,3 +568,99 @@ async def test_with_reflinks_the_local_copy_takes_no_space(location, tmp_path):
             made = await node.backups.run(order(location), Observer(await_turn=compare))
             assert made.notice == ""
     assert plain_restic(location, "dump", made.snapshot, "/data/dir/file") == b"content"
+
+
+async def test_the_sites_retention_removes_only_default_snapshots(node, location):
+    ((await volume(node)) / "file").write_text("data")
+    labelled = await node.backups.run(order(location))
+    made = [await node.backups.run(order(location, is_default=True, keep={"last": 1})) for _ in range(2)]
+    listed = [(snapshot.id, snapshot.is_default) for snapshot in await snapshots(node, location)]
+    assert listed == [(labelled.snapshot, False), (made[1].snapshot, True)]
+
+
+async def test_a_check_marks_the_snapshots_that_need_a_damaged_file(node, location):
+    source = await volume(node)
+    (source / "old").write_text("intact")
+    good = (await node.backups.run(order(location))).snapshot
+    (source / "file").write_bytes(os.urandom(100_000))
+    for _ in range(2):
+        await node.backups.run(order(location))
+    check = order(location, share=(1, 1))
+    assert (await node.backups.run(check)).done
+    damage(location)
+    with pytest.raises(Damaged):
+        await node.backups.run(check)
+    assert [snapshot.damaged for snapshot in await snapshots(node, location)] == [False, True, True]
+
+    shares_it = (await node.backups.run(order(location))).snapshot
+    with pytest.raises(Damaged, match=f"pass --snapshot {good}"):
+        await restore(node, location, shares_it)
+
+
+@pytest.mark.parametrize("small", ["node", "repository"])
+async def test_a_default_backup_stays_below_the_alert_of_a_disk(location, tmp_path, small):
+    with mounted(tmp_path / "small", "-t", "tmpfs", "-o", "size=40m", "none") as disk:
+        location = shutil.copytree(location, disk / "repository") if small == "repository" else location
+        async with node_in(disk if small == "node" else tmp_path) as node:
+            file = (await volume(node)) / "file"
+            file.write_bytes(os.urandom((19 if small == "node" else 37) << 20))  # it would fit, but raise the alert
+            with pytest.raises(Unavailable, match="not enough disk space"):
+                await node.backups.run(order(location, is_default=True))
+            assert (await snapshots(node, location), node.copies.ids()) == ([], [])
+            file.write_bytes(os.urandom(10 << 20))
+            assert (await node.backups.run(order(location, is_default=True))).snapshot
+
+
+async def test_a_default_backup_ends_when_its_disk_gets_tight_meanwhile(tmp_path):
+    async def fill_and_wait():
+        (disk / "other").write_bytes(bytes(37 << 20))
+        await asyncio.Event().wait()
+
+    with mounted(tmp_path / "small", "-t", "tmpfs", "-o", "size=40m", "none") as disk:
+        assert await headroom.guard(asyncio.sleep(0, "done"), [(disk, "the copy")]) == "done"
+        with pytest.raises(Unavailable, match="the copy would leave its disk nearly full"):
+            await headroom.guard(fill_and_wait(), [(disk, "the copy")])
+
+
+async def test_a_default_backup_freezes_nothing_if_the_limit_is_too_short(node, location, monkeypatch):
+    async def one_user(source, volumes):
+        return True
+
+    ((await volume(node)) / "file").write_text("data")
+    assert (await node.backups.run(order(location, is_default=True, max_freeze_ns=1))).snapshot, "nothing runs"
+    monkeypatch.setattr(Source, "would_freeze", one_user)
+    with pytest.raises(Unavailable, match="so the service was not frozen"):
+        await node.backups.run(order(location, is_default=True, max_freeze_ns=1))
+    assert (await node.backups.run(order(location, is_default=True))).snapshot
+
+
+async def test_a_single_file_that_no_label_names_is_left_out(node, location, tmp_path):
+    await volume(node)
+    (tmp_path / "app.conf").write_text("setting")
+    binds = {"conf": str(tmp_path / "app.conf")}
+    made = await node.backups.run(order(location, binds=binds, optional=["conf", "data"]))
+    assert (made.left_out, list(made.origins)) == (["conf"], ["data"])
+    with pytest.raises(NotFound, match="is not a directory"):
+        await node.backups.run(order(location, binds=binds))
+
+
+async def test_a_directory_is_restored_only_where_there_is_no_data(node, location, tmp_path):
+    (source := tmp_path / "uploads").mkdir()
+    fill(source)
+    made = await node.backups.run(order(location, volumes=[], binds={"up": str(source)}))
+
+    async def restore_to(path):
+        wanted = RestoreOrder(snapshot=made.snapshot, names={"up": ""}, directory=str(path))
+        await node.restores.restore_directory(order(location).repository, wanted)
+
+    (checkout := tmp_path / "clone/uploads").mkdir(parents=True)
+    (checkout / ".gitkeep").touch()
+    for path in (tmp_path / "new/shop/uploads", checkout):
+        await restore_to(path)
+        assert describe_tree(path) == describe_tree(source)
+    assert os.listdir(tmp_path / "new/shop") == ["uploads"]
+    with pytest.raises(Conflict, match="never replaces"):
+        await restore_to(checkout)
+    (tmp_path / "link").symlink_to(tmp_path / "new")
+    with pytest.raises(Conflict, match="symbolic link"):
+        await restore_to(tmp_path / "link/other")

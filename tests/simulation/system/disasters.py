@@ -102,8 +102,11 @@ def _databases_with_backup(world, specs):
     labels = {name: spec["Labels"] for name, spec in specs.items()}
     last_rows = {}
     for container in world.containers():
-        if container.role == "db" and container.slot == "1" and "shoal.backup" in labels[container.service]:
+        if container.role == "db" and container.slot == "1":
+            has_label = "shoal.backup" in labels[container.service]
             for snapshot in world.repository.snapshots:
+                if not has_label and ("default" not in snapshot.tags or snapshot.hostname != f"{container.service}.1"):
+                    continue
                 if snapshot.hostname.endswith(".1") and container.data_volume in snapshot.files:
                     for row in snapshot.files[container.data_volume].get(ROWS, "").splitlines()[-1:]:
                         last_rows[container] = row

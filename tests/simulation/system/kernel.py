@@ -168,6 +168,10 @@ def _programs(world):
     _replace_everywhere(indexes.Index, programs.Index)
     _replace_everywhere(filesystems.has_reflinks, lambda directory: False)
     _replace_everywhere(filesystems.available, lambda directory: float("inf"))
+    with contextlib.suppress(ImportError):  # release 0.3.1 has no default backups
+        from worker.volumes import headroom
+
+        headroom.spare_bytes = lambda disk: float("inf")
     Replica._changed_since_flush = unknown_changes
     LocalVolumes._guarded = lambda *args: contextlib.nullcontext()
     diskerrors.refuses = lambda directory, size: ""

@@ -61,7 +61,8 @@ class Monitor:
         if not world.site_hangs and any(found.role == "web" and found.serving for found in world.containers()):
             self._site_has_served = True
             down |= self._failing_routes()
-        elif self._site_has_served and self._user.cluster is None:  # those sequences remove the site
+        # The sequences with a replicated service remove the site too.
+        elif self._site_has_served and self._user.cluster is None and not world.is_site_removed:
             down["the site"] = re.escape(SITE)
         # Without a quorum nothing is scheduled. That is an outage of its own, which the nodes' names tell.
         in_force = self._user.deployed.services if self._user.deployed and world.leader() else ()

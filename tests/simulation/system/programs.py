@@ -79,6 +79,7 @@ class Repository:
     """One restic repository on a server outside the swarm."""
 
     reachable: bool = True
+    is_damaged: bool = False
     id: str = ""
     snapshots: list = field(default_factory=list)
 
@@ -103,6 +104,8 @@ class Repository:
                 lists = [set(word.removeprefix("--tag=").split(",")) for word in words if word.startswith("--tag=")]
                 matching = [found for found in self.snapshots if any(tags <= set(found.tags) for tags in lists)]
                 return _printed([vars(found) | {"files": None} for found in matching])
+            case "check" if self.is_damaged:
+                return 1, b"", "ciphertext verification failed\nFatal: repository contains errors"
             case "dump":
                 return 0, self._snapshot(arguments[0]).files[arguments[1].removeprefix("/")].encode("latin-1"), ""
             case "restore":

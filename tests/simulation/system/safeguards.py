@@ -169,20 +169,22 @@ async def a_failed_canary_keeps_a_new_host_name_and_takes_none_from_another_stac
 
 
 async def only_new_data_without_a_backup_gets_a_notice(user):
-    world, notice = user.world, "has no backup"
-    (line,) = (line for line in (await _begin(user, WEB, DATABASE)).output.splitlines() if notice in line)
+    world = user.world
+
+    def warnings(command):
+        return [line for line in command.output.splitlines() if line.startswith("warning") and "backup" in line]
+
+    (line,) = warnings(await _begin(user, replace(WEB, volume="uploads"), DATABASE))
     assert "shoal site set" in line
     with contextlib.chdir(world.directory):  # it has the credentials
         assert await back_up_site(user, random.Random(1))
-    plain = Service("cache", "db", volume="cached", dataset="cache")
-    backed_up = Service("orders", "db", volume="orders", dataset="orders", backed_up=True)
-    world.project = Project((WEB, replace(DATABASE, name="pg"), plain, backed_up))
-    (line,) = (line for line in (await user.deploy("--prune")).output.splitlines() if notice in line)
-    assert line.startswith(f"warning: {plain.full_name}: ")
-    assert "shoal.backup=@daily" in line
+    plain = Service("cache", "db", volume="cached", dataset="cache", uploads="/srv/files")
+    other = Service("orders", "db", volume="orders", dataset="orders", uploads="/srv/invoices", backed_up=True)
+    world.project = Project((*world.project.services, plain, other))
+    (line,) = warnings(await user.deploy("--prune", "--allow-empty-volumes"))
+    assert line.startswith("warning: no backup covers /uploads of shop_cache, /uploads of shop_orders. ")
     assert "shoal.disposable" in line
-    assert "shoal site set" not in line
-    assert notice not in (await user.deploy()).output
+    assert not warnings(await user.deploy())
 
 
 CASES = {

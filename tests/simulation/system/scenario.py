@@ -14,6 +14,7 @@ from tests.simulation.system import (  # noqa: F401 - they add steps
     canarysteps,
     convergence,
     datasteps,
+    defaultbackups,
     disasters,
     evidencesteps,
     kernel,
@@ -52,6 +53,8 @@ def draw(seed):
     rng = random.Random(f"steps {seed}")
     if membersearch.is_drawn(seed):
         return membersearch.draw(seed, rng)
+    if defaultbackups.is_drawn(seed):
+        return defaultbackups.draw(rng)
     share, with_faults = rng.choice([0.2, 0.35, 0.6]), rng.random() < 0.65
     known = [name for name in STEPS if seed >= FIRST_SEEDS[name]]
     names = [name for name in known if rng.random() < share and (with_faults or name not in FAULTS)] or ["deploy"]

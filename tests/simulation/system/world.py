@@ -74,6 +74,7 @@ class World:
         """By service: the slots whose program crashes."""
         self.is_being_restored = False
         """All hosts were lost, and the new swarm is not the site yet."""
+        self.is_site_removed = False
         self.takeovers = []
         self.answer = lambda: True
         """Called for each question of a command. None: there is no terminal."""

@@ -1,0 +1,211 @@
+"""Which data is backed up without a label, when, and within which limits; and the checks of own repositories."""
+
+from datetime import UTC, datetime
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import Conflict
+from api.types.datarecords import DataRecord
+from api.types.labels import DEPLOYED_BY, STACK_LABEL
+from api.types.labelstate import BackupStatus, SlotStatus
+from api.types.levels import LEVEL, OLDEST_LEVEL
+from api.types.objects import NodeDescription, NodeState, NodeStatus
+from api.types.site import SiteRestore
+from api.types.stacks import StackLock
+from api.types.swarm import Driver, GlobalService, Mount, ServiceMode, VolumeOptions
+from api.types.volumeorders import VolumeReport
+from api.types.volumepeers import Snapshot
+from api.types.volumeviews import BackupBody
+from base.clock import NS
+from daemon.access.stack.routes import RULES
+from daemon.features.volumes import snapshotchoice
+from manager.data.failedbackups import without_failed
+from manager.labels import backuppolicy
+from manager.labels.volumelabels import backup_policy
+from manager.site.report import report, site_problems
+from manager.volumes import backups, defaultbackups, repositorychecks
+from tests.unit.manager import make
+from tests.unit.manager.test_site import FRESH, SETTINGS, named, view_of
+
+HOUR = 3600 * NS
+NIGHT = int(datetime(2027, 1, 15, 3, tzinfo=UTC).timestamp()) * NS
+SITE = replace(FRESH, settings=replace(SETTINGS, keep={"daily": 14}), taken_at=NIGHT)
+DATA = Mount(type="volume", source="data", target="/data")
+UPLOADS = Mount(type="bind", source="/home/shop/uploads", target="/uploads")
+WAITING = BackupStatus(since=NIGHT - HOUR, started_at=NIGHT - HOUR)
+OWN = {"shoal.backup": "@yearly", "shoal.backup.repository": "/own", "shoal.backup.secret": "backup"}
+
+
+def node(level=LEVEL, state=NodeState.READY):
+    return replace(make.node("a"), description=NodeDescription(level=level), status=NodeStatus(state=state))
+
+
+def deployed(name="db", labels=None, mounts=(DATA,), status=WAITING):
+    service = named(name, {DEPLOYED_BY: "shoal", STACK_LABEL: "shop"} | (labels or {}), mounts)
+    record = DataRecord(project_paths=[UPLOADS.source])
+    return replace(service, data=record, slots={1: SlotStatus(home="a", backup=status)})
+
+
+def planned(service, *more, now=NIGHT, site=SITE, host=None, **options):
+    view = view_of(site, host or node(), service, *more)
+    return backups.plan_backups(view, service, now, lambda: "run", **options)[0]
+
+
+def starts(service, *more, **options):
+    status = planned(service, *more, **options).slots[1].backup
+    return status is not None and bool(status.run_id)
+
+
+def orders(service, *more, site=SITE):
+    return [order for _, order in backups.serialize_orders(view_of(site, node(), service, *more), [service], NIGHT)]
+
+
+def order_of(service, *more, site=SITE):
+    (order,) = orders(planned(service, *more, site=site), *more, site=site)
+    return order
+
+
+def test_the_default_has_the_writable_volumes_and_the_projects_directories():
+    with_options = VolumeOptions(driver_config=Driver(name="local", options={"o": "bind", "device": "/srv/x"}))
+    mounts = [
+        DATA,
+        UPLOADS,
+        Mount(type="volume", source="cache", target="/cache"),
+        Mount(type="volume", source="seed", target="/seed", read_only=True),
+        Mount(type="volume", source="device", target="/device", volume_options=with_options),
+        Mount(type="bind", source="/srv/media", target="/media"),
+    ]
+    order = order_of(deployed(labels={"shoal.disposable": "/cache"}, mounts=mounts))
+    assert (order.volumes, list(order.binds.values())) == (["data"], [UPLOADS.source])
+    assert (order.is_default, order.keep, order.max_freeze_ns) == (True, {"daily": 14}, 5 * NS)
+
+
+def test_other_services_have_no_default():
+    service = deployed()
+    on_each_node = replace(service, spec=replace(service.spec, mode=ServiceMode(global_=GlobalService())))
+    for other in (named("db", mounts=[DATA]), deployed(labels={"shoal.disposable": "true"}), on_each_node):
+        assert backuppolicy.policy_of(view_of(SITE), other) is None
+    assert backuppolicy.policy_of(view_of(), service) is None
+    assert backuppolicy.policy_of(view_of(SITE), service).is_default
+
+
+def test_a_label_keeps_its_settings_and_gains_the_projects_directory():
+    order = order_of(deployed(labels={"shoal.backup": "@hourly"}, mounts=[DATA, UPLOADS]))
+    assert (order.is_default, order.keep, order.max_freeze_ns) == (False, {}, 30 * NS)
+    assert list(order.binds.values()) == [UPLOADS.source]
+
+
+def test_the_default_leaves_a_volume_to_the_label_of_another_service():
+    labelled = deployed("main", OWN)
+    assert not starts(deployed(), labelled)
+    assert starts(deployed(), replace(labelled, slots={1: SlotStatus(home="b")})), "that is another volume"
+
+
+def test_they_run_one_after_another_from_three_o_clock():
+    assert not starts(deployed(), now=NIGHT - NS)
+    assert starts(deployed())
+    assert not starts(deployed(), is_busy=True)
+    own_volumes = deployed(mounts=[replace(DATA, source="data-{{.Task.Slot}}")])
+    both = planned(replace(own_volumes, slots=dict.fromkeys((1, 2), own_volumes.slots[1])))
+    assert [slot.backup.run_id for slot in both.slots.values()] == ["run", ""]
+
+
+def test_they_begin_once_all_nodes_have_the_level():
+    older = replace(node(OLDEST_LEVEL), id="b")
+    assert not starts(deployed(), older)
+    (row,) = report(view_of(SITE, node(), older, deployed())).missing_data
+    assert "is upgraded" in row.hint
+    assert starts(deployed(), replace(older, description=None)), "a worker that has just joined"
+
+
+def test_they_wait_for_a_restore_and_for_a_node_that_is_down():
+    assert not starts(deployed(), SiteRestore(snapshot="s", rehearsal=False, held=["db"]))
+    assert planned(deployed(), host=node(state=NodeState.DOWN)).slots[1].backup.error == ""
+
+
+def test_they_give_way_to_a_deployment():
+    lock = StackLock(id="shop", token="t", expires_at=NIGHT + HOUR, revision=2)
+    assert not starts(deployed(), lock)
+    assert starts(deployed(), replace(lock, id="other"))
+    running = planned(deployed())
+    assert not orders(running, lock)
+    copied = replace(running.slots[1].backup, copied_at=NIGHT)
+    assert orders(deployed(status=copied), lock), "the freeze is over"
+
+
+@pytest.mark.parametrize("has_copied", [False, True])
+def test_only_a_failure_before_the_copy_is_repeated_that_day(has_copied):
+    failure = VolumeReport(id="run", error="no", has_copied=has_copied)
+    failed = backups.apply_report(planned(deployed()), "a", failure, NIGHT)
+    assert starts(failed, now=NIGHT + HOUR) is not has_copied
+    assert starts(failed, now=NIGHT + 24 * HOUR)
+
+
+@pytest.mark.parametrize(("age", "volumes", "is_due"), [(23, ["data"], False), (25, ["data"], True), (1, ["x"], True)])
+def test_a_request_covers_data_without_a_snapshot_of_the_last_day(age, volumes, is_due):
+    noon = NIGHT + 9 * HOUR
+    status = BackupStatus(started_at=NIGHT, snapshot="s", taken_at=noon - age * HOUR, volumes=volumes)
+    site = replace(SITE, requested_at=noon)
+    assert defaultbackups.list_pending(view_of(site, node(), deployed(status=status)), site) == ["db.1"]
+    after = planned(deployed(status=status), now=noon, site=site)
+    assert bool(after.slots[1].backup.run_id) is is_due
+    assert bool(defaultbackups.list_pending(view_of(site, node(), after), site)) is is_due
+
+
+def test_failed_and_overdue_data_is_one_fault():
+    failed = deployed(status=replace(WAITING, error="no space"))
+    view = view_of(SITE, node(), failed, deployed("queue", mounts=[replace(DATA, source="jobs")]))
+    (fault,) = site_problems(view, NIGHT + 13 * HOUR)
+    assert fault.why == "db.1: no space; queue.1: its backup is overdue"
+    assert not list(site_problems(view_of(SITE, node(), deployed()), NIGHT + HOUR))
+
+
+@pytest.mark.parametrize("labels", [{}, {"shoal.backup": "@hourly", "shoal.backup.keep": "last=1"}])
+def test_no_snapshot_is_removed_after_a_failed_check_of_the_site(labels):
+    assert order_of(deployed(labels=labels)).keep
+    assert order_of(deployed(labels=labels), site=replace(SITE, check_error="damaged")).keep == {}
+
+
+def test_a_stacks_certificate_reaches_no_repository():
+    reaching = ("/swarm/site", "/swarm/volumes/backup", "/swarm/volumes/snapshots", "/swarm/volumes/restore")
+    assert [route for route in RULES if route.split()[1].startswith(reaching)] == ["GET /swarm/site"]
+
+
+def with_own_repository(name, **status):
+    status = {"since": NIGHT, "snapshot": "s", "repository": "/own", "repository_id": "own"} | status
+    return deployed(name, OWN, status=BackupStatus(**status))
+
+
+def check_time(service, *more):
+    view = view_of(node(), service, *more)
+    return repositorychecks.check_time(view, service, 1, service.slots[1].backup, backup_policy(OWN))
+
+
+def test_one_user_of_an_own_repository_checks_it_weekly():
+    first, second = with_own_repository("a"), with_own_repository("b")
+    assert check_time(first, second) == NIGHT + 7 * 24 * HOUR
+    assert check_time(second, first) is None
+    assert check_time(with_own_repository("b", repository_id="other"), first)
+
+
+def test_damage_lasts_until_a_check_of_the_same_share_passes():
+    service, other = with_own_repository("a"), with_own_repository("b")
+    results = [{"error": "rot", "damaged": True}, {"error": "timeout"}, {"done": True}]
+    seen = []
+    for result in results:
+        status = replace(service.slots[1].backup, run_id="run", node_id="a", checking=True)
+        service = backups.apply_report(deployed("a", OWN, status=status), "a", VolumeReport(id="run", **result), NIGHT)
+        damage = repositorychecks.describe_damage(view_of(service, other), other.slots[1].backup)
+        seen.append(("restic repair index" in damage, service.slots[1].backup.checked_shares))
+    assert seen == [(True, 0), (True, 0), (False, 1)]
+
+
+def test_no_restore_chooses_a_damaged_snapshot():
+    good = Snapshot(id="good", name="db.1", time=1, volumes=["data"])
+    damaged, body = replace(good, id="damaged", time=2, failed=True, damaged=True), BackupBody(name="db")
+    assert snapshotchoice.choose(None, [good, damaged], body, "a") == good
+    assert without_failed([damaged]) == []
+    with pytest.raises(Conflict, match="pass --snapshot damaged"):
+        snapshotchoice.choose(None, [damaged], body, "a")
+    assert snapshotchoice.choose(None, [damaged], replace(body, snapshot="damaged"), "a") == damaged
