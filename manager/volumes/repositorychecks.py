@@ -9,12 +9,13 @@ from collections.abc import Iterator
 from typing import Final
 
 from api.types.labelstate import BackupStatus
-from api.types.objects import Service
+from api.types.objects import Node, Service
 from api.types.site import CHECK_HINT
 from base.clock import NS
 from manager.labels.backuppolicy import find_older_node
 from manager.labels.volumelabels import BackupPolicy
 from manager.store.view import View
+from manager.volumes.targets import is_ready
 
 CHECK_RETRY_NS: Final = 3600 * NS
 DAMAGE_RETRY_NS: Final = 24 * 3600 * NS
@@ -35,6 +36,8 @@ def check_time(view: View, service: Service, number: int, status: BackupStatus, 
     last = status.checked_at or status.since
     if policy.check is not None:
         due = policy.check.next(last)
+    elif not is_ready(view.get(Node, service.slots[number].home)):
+        return None  # that is a fault of its own
     elif policy.repository and (status.check_error or _is_checker(view, service, number, status)):
         due = last + WEEK_NS
     else:

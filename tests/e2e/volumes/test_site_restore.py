@@ -129,6 +129,8 @@ def test_the_first_guides_site_comes_back_whole_without_a_label(lab, tmp_path):
     files = files.replace(
         '    ports: ["8080:80"]\n', '    ports: ["8080:80"]\n    volumes: ["./uploads:/www/uploads"]\n'
     )
+    # A snapshot then lacks one volume of the service.
+    files = files.replace('["data:/data"]\n', '["data:/data", "/cache"]\n    labels: {shoal.disposable: /cache}\n')
     lab.run("m1", "sh", "-ec", f"cd {tmp_path}; {files} mkdir uploads; echo photo >uploads/a").check_returncode()
     deploy = ("deploy", "-f", "shop/compose.yaml")
     assert user.shoal("m1", *deploy).count("has no backup") == 1
@@ -148,6 +150,7 @@ def test_the_first_guides_site_comes_back_whole_without_a_label(lab, tmp_path):
     served = [lab.run("m3", "curl", "-sm5", f"http://{address}:8080/{path}").stdout for path in ("", "uploads/a")]
     assert served == ["version 1\n", "photo\n"]
     assert "first order" in user.shoal("m2", "exec", "shop_db", "--", "cat", "/data/orders")
+    user.shoal("m2", "volume", "restore", "shop_db", "--replace", "--yes")
     assert "frozen for" in user.shoal("m2", "volume", "backup", "shop_web")
     assert "warning" not in user.shoal("m2", "site", "backup")
 
