@@ -55,7 +55,7 @@ async def one_command_backs_up_all_data_and_changes_nothing(user):
 async def a_removed_stack_keeps_its_snapshots_and_raises_no_alert(user):
     world = user.world
     shorten_the_day()
-    await _begin(user, DATABASE)
+    await _begin(user, Service("web", "web"), DATABASE)
     await world.sleep(NIGHT_S + 20)
     assert len(_backed_up(world)) > 1
     world.observer.datasets["store"].may_be_gone = world.is_site_removed = True

@@ -57,7 +57,8 @@ async def check_default_backups(user, rng):
         sharing = [other.service for other in databases if other.data_volume == found.data_volume]
         is_named = not found.data_volume.startswith("/") and "com.docker.stack.deployed-by" in labels[found.service]
         if is_named and not any("shoal.backup" in labels[name] for name in sharing):
-            rows = [made.files.get(found.data_volume, {}).get(ROWS, "") for made in default_snapshots(world)]
+            # Also one from a label that was removed since, if it is in the site's repository.
+            rows = [made.files.get(found.data_volume, {}).get(ROWS, "") for made in world.repository.snapshots]
             text = f"the site's backup has succeeded, and no snapshot has the rows of {found.service}"
             user.require(any(found.env["DATASET"] in row for row in rows), GUARANTEE, text)
 
