@@ -17,7 +17,8 @@ from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.model import written_sources_by_path
 
 SERVED: Final = "served"
-BACKED_UP: Final = "backed up"
+BACKED_UP: Final = "backed up by its label"
+"""The site's default backups may go on."""
 
 
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):

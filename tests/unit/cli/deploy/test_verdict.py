@@ -47,7 +47,7 @@ def taken_away(before, after):
     [
         (routed("a.test,b.test"), routed("b.test"), "a.test will no longer be served"),
         (PORT, {}, "port 8080/tcp will no longer be published"),
-        (BACKUP, DATA, "s_a will no longer be backed up"),
+        (BACKUP, DATA, "s_a will no longer be backed up by its label"),
     ],
 )
 def test_dropped_hosts_ports_and_backups_are_reported_unless_another_service_takes_them(before, after, line):
