@@ -122,7 +122,7 @@ MUTATIONS = (
         new="- 0 * size",
         loses="the writes of services whose disk a backup has filled",
         test="tests/integration/volumes/test_backups.py::test_a_default_backup_stays_below_the_alert_of_a_disk[node]",
-        fails_with="DID NOT RAISE",
+        fails_with="no space left on device",
     ),
     Mutation(
         name="a-restore-replaces-a-directory-with-files",
