@@ -19,6 +19,7 @@ from api.types.objects import NodeState, Service, TaskState
 from api.types.secret import DependencySpec
 from api.types.site import SiteForgetBody, SiteRestoreBody, SiteSettingsBody, SiteSource
 from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
+from api.types.volumepeers import Snapshot
 from base.supervise import run_alongside
 from cli.swarm.access.context import new_key
 from daemon.features.volumes.api import VolumeApi
@@ -417,7 +418,8 @@ async def test_replicas_with_their_own_copies_need_their_nodes_or_are_scaled_awa
 
     assert await planned_data() == [(["files.1"], "restore", False), (["files.2"], "failed", True)]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(SiteVolumes, "restore", lambda volumes: asyncio.sleep(0))  # these nodes run no transfers
+        # These nodes run no transfers.
+        patch.setattr(SiteVolumes, "restore", lambda volumes, allow_empty: asyncio.sleep(0))
         assert "shoal scale files=1" in (await new.restore(location)).blocked["files"]
     await new.swarm.until(lambda: len(new.store.view().tasks_of_service(new.service("files").id)) == 2)
     service = new.service("files")
