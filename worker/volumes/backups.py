@@ -267,7 +267,7 @@ async def _require_short_freeze(order: BackupOrder, source: Source, replica: Rep
     whole limit every night, and give no snapshot."""
     limit_s = order.max_freeze_ns / NS
     for _ in range(EXTRA_PASSES):
-        if source.last_pass_s > limit_s:
+        if source.last_pass_s > limit_s and not replica.found_few_changes:
             await replica.run_pass(Mode.LIVE)
     if source.last_pass_s > limit_s and await source.would_freeze(order.volumes):
         raise Unavailable(

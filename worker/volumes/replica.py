@@ -64,8 +64,8 @@ class Replica:
         self._indexes: dict[str, Index] = {}
         self._indexed = False
         """The indexes describe the files as they are."""
-        self._small_pass = False
-        """The last pass found few changes."""
+        self.found_few_changes = False
+        """The last pass spent its time on the walk of the tree, so another one would be no shorter."""
         self._read_at = time.monotonic()
         self._total = self._copied = self._flushed_at = 0
         self.originals: Mapping[str, Path] = {}
@@ -125,7 +125,7 @@ class Replica:
             began = loop.time()
             await self.run_pass(Mode.LIVE, flush=durable)
             took_s = loop.time() - began
-            if self._small_pass or took_s < SHORT_PASS_S or took_s > 0.7 * last_s:
+            if self.found_few_changes or took_s < SHORT_PASS_S or took_s > 0.7 * last_s:
                 return
             last_s = took_s
 
@@ -179,7 +179,7 @@ class Replica:
             result = await stream.receive(PassResult)
         faultpoint.reach("copy.received")
         few_changes = all(change.file_list and change.size < SMALL_PASS_BYTES for change in changes)
-        self._small_pass = few_changes and not reread  # much may have been written while all files were read
+        self.found_few_changes = few_changes and not reread  # much may have been written while all files were read
         self.checked = not live
         if flush:  # the flush waits for the disk, and the check for the CPU
             async with run_alongside(self.flush()) as flushing:
