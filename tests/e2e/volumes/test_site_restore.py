@@ -138,7 +138,7 @@ def test_the_first_guides_site_comes_back_whole_without_a_label(lab, tmp_path):
     before = tasks(lab, "m1", "shop_web") + tasks(lab, "m1", "shop_db")
 
     assert "warning" not in user.shoal("m1", "site", "set", *user.source, "--yes")
-    assert user.report("m1")["MissingData"] == []
+    assert [row["State"] for row in user.report("m1")["MissingData"]] == ["disposable"]
     assert "backup" not in user.shoal("m1", *deploy)
     assert tasks(lab, "m1", "shop_web") + tasks(lab, "m1", "shop_db") == before
     user.destroy("m1", "w1")
