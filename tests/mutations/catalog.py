@@ -34,6 +34,43 @@ MUTATIONS = (
         test="tests/unit/manager/test_site.py::test_data_is_disposable_only_if_all_its_services_say_so",
         fails_with="['disposable'] == ['no backup']",
     ),
+    # Edits and commands that are refused by default
+    Mutation(
+        name="volume-moves-to-a-parent-directory",
+        file="manager/data/plan/paths.py",
+        old="            _check_shifted(plan, service)",
+        new="            pass",
+        loses="the rows of a database, which sets up new files beside them",
+        test="tests/unit/data/test_paths.py::test_a_volume_with_files_does_not_move_to_a_parent_or_child_directory[/pg-db]",
+        fails_with="the files shift",
+    ),
+    Mutation(
+        name="mount-with-files-is-dropped",
+        file="manager/data/plan/paths.py",
+        old="            _refuse_unmounted(plan, service, earlier, gained)",
+        new="            pass",
+        loses="all that a database writes into its container after it has started empty",
+        test="tests/unit/data/test_paths.py::test_a_mount_with_files_is_not_dropped[alone]",
+        fails_with="the mount is dropped",
+    ),
+    Mutation(
+        name="rename-with-another-image-leaves-an-anonymous-volume",
+        file="manager/data/plan/changes.py",
+        old=" and not self._leaves_anonymous_volume(mount, earlier):",
+        new=":",
+        loses="the data of a service that is renamed together with its image",
+        test="tests/unit/data/test_placement.py::test_a_renamed_service_does_not_lose_its_anonymous_volume",
+        fails_with="it is left behind",
+    ),
+    Mutation(
+        name="rename-leaves-the-volume-of-a-task",
+        file="cli/swarm/deploy/translate/anonymous.py",
+        old="for old in leaving if paths else ():",
+        new="for old in ():",
+        loses="the anonymous volume of a service that docker stack deploy has created",
+        test="tests/unit/cli/deploy/test_unknown_volumes.py::test_a_rename_does_not_leave_a_volume_that_only_the_old_task_has[/data-labels0-1]",
+        fails_with="assert 0 == 1",
+    ),
     # Raft and its storage
     Mutation(
         name="raft-commits-an-older-term",

@@ -138,10 +138,10 @@ class FilePhases:
     def plan(self, stack: Stack, history: StackHistory, builds: Mapping[str, str]) -> Changes:
         """Compares the specs with the swarm, and prints the plan."""
         current = services_of(self._client, stack.name)  # again, because a build may take minutes
-        self._complete_specs(stack, current, builds)
-        self._record_origin(stack, self._list_writable_copies(stack, history, current))
         absent = current.keys() - {service_name(stack.name, key) for key in self._config["services"]}
         orphans = _find_orphans(self._project, stack.name, absent)
+        self._complete_specs(stack, current, builds, [current[name] for name in orphans])
+        self._record_origin(stack, self._list_writable_copies(stack, history, current))
         self._planner.standing_notes += [
             f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._args.prune
         ]
@@ -248,8 +248,10 @@ class FilePhases:
             output.note(f"this deployment reads {', '.join(files)}. {hint.HINT}")
         self._planner.warnings = sorted({*(self._planner.warnings or ()), digest})
 
-    def _complete_specs(self, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str]) -> None:
-        """Adds what depends on the images, the running services and the nodes."""
+    def _complete_specs(
+        self, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str], leaving: list[Deployed]
+    ) -> None:
+        """Adds what depends on the images, the running services and the nodes. `leaving`: those not in the file."""
         entries = self._selected_entries(stack)
         self._planner.standing_notes += _check_references(self._client, stack.name, entries, self._config, current)
         promotion = self._promotion
@@ -272,6 +274,8 @@ class FilePhases:
                 is_fresh = self._args.pull or self._args.no_cache or self._args.no_build or service.builds_afresh
                 is_fresh = is_fresh or promotion is not None
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
+            if before is None:
+                service.risks += anonymous.find_abandoned(lookups, service.spec, leaving)
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
         exposure.complete()

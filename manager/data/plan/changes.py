@@ -22,6 +22,7 @@ from manager.data.places import describe_place, is_path, name_for_slot, replicas
 from manager.data.plan import copies, datacopy, lost, members, paths, subpaths
 from manager.data.plan.predecessors import Predecessor, Predecessors
 from manager.data.plan.state import Plan, Planned
+from manager.labels import disposable
 from manager.labels.definitions import stays_with_data
 
 
@@ -65,7 +66,6 @@ def _check_mounts(plan: Plan, service: Planned, predecessors: Predecessors) -> N
     if (successor := paths.check(plan, service, new, continued)) is not None:
         accepted[successor.target] = successor
     _note_volumes_above_data(plan, service)
-    _note_shifted_files(plan, service)
     service.record = replace(service.record, accepted=list(accepted.values()))
     if service.before is None:  # if it fails, its predecessor returns to data that was not left
         mounts = list((accepted | until_it_runs).values())
@@ -169,7 +169,7 @@ class _Judge:
         new = name_for_slot(mount.place, slot)
         whose = "its data" if earlier.service == service.name else f"the data of {earlier.service}"
         text = f"{whose} is in {describe_place(old)}, but it would mount {describe_place(new)}"
-        if not earlier.is_certain:
+        if not earlier.is_certain and not self._leaves_anonymous_volume(mount, earlier):
             plan.warn(service, text)
             return False
         if not earlier.alternatives:
@@ -195,6 +195,16 @@ class _Judge:
             [service], text, *advice.remedies, places=places, code=objection.code, copy=advice.copy
         )
         return True
+
+    def _leaves_anonymous_volume(self, mount: RecordedMount, earlier: Predecessor) -> bool:
+        """For a rename that also changes the image, as from redis to valkey. The file names neither volume, so the user
+        has not chosen the new one."""
+        plan = self._plan
+        present = plan.view.service_named(earlier.service)
+        if present is None or earlier.service not in plan.request.leaving or plan.request.is_rollback:
+            return False
+        is_unnamed = mount.is_anonymous and earlier.mount.is_anonymous and mount.target == earlier.mount.target
+        return is_unnamed and not disposable.covers_path(present.spec.labels, mount.target)
 
     def _needs_flag_with_files(self, mount: RecordedMount, earlier: RecordedMount) -> bool:
         """Return whether `_find_objection` refuses the place even after the user has filled it."""
@@ -276,23 +286,6 @@ def _note_volumes_above_data(plan: Plan, service: Planned) -> None:
                 f"gets an empty volume at {above.target}, above its data in {describe_place(old)}. If "
                 "the new image keeps "
                 f"its files there, it starts without that data",
-            )
-
-
-def _note_shifted_files(plan: Plan, service: Planned) -> None:
-    """A volume may move, because a new image may look elsewhere. But one level up or down, the earlier path still
-    exists, and has other files."""
-    mounts = MountIndex(service.mounts)
-    for earlier in service.record.mounts:
-        mount = mounts.find_overlapping(earlier.target) if mounts.at(earlier.target) is None else None
-        if mount is None or mount.place != earlier.place or (mount.subpath or "") != (earlier.subpath or ""):
-            continue
-        if plan.has_data(name := name_for_slot(mount.place, 1)):
-            plan.warn(
-                service,
-                f"the files of {describe_place(name)} move from {earlier.target} to {mount.target}. If the program "
-                "looks for them where they were, it starts without them. To keep their paths, mount a volume with a "
-                "new name instead: the refusal then has the commands that copy them",
             )
 
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.types.datarecords import RecordedMount
+from api.types.labels import DISPOSABLE
 from api.types.mountsharing import is_adopted
 from api.types.swarm import ServiceSpec
 from manager.data import records
@@ -177,6 +178,8 @@ def check(
         _check_hidden_files(plan, service, new_targets | recorded)
         _check_dropped(plan, service, dropped, gained)
         _check_moved(plan, service)
+        if not plan.request.is_rollback:
+            _check_shifted(plan, service)
     # Data to which another service goes on writing does not become outdated.
     dropped = [mount for mount in dropped if plan.is_given_up(mount)]
     successor = next((mount for mount in gained if mount.target in new_targets), None)
@@ -255,6 +258,31 @@ def _check_moved(plan: Plan, service: Planned) -> None:
             _refuse_replacement(plan, service, text, earlier, moved[earlier.target].outer)
 
 
+def _check_shifted(plan: Plan, service: Planned) -> None:
+    """A volume may move, because a new image may look elsewhere. But one level up or down, the earlier path still
+    exists and has other files, so a database sets up new ones there."""
+    mounts = MountIndex(service.mounts)
+    present = records.mounts_of(service.before.spec, service.mounts) if service.before is not None else []
+    recorded = plan.records.get(_earlier_name(plan, service), service.record).mounts
+    # `changes.py` compares the data at a recorded path, and an earlier deployment has accepted a present one.
+    judged = {mount.target for mount in recorded} | {mount.target for mount in present if service.has_mount(mount)}
+    for earlier in _without_dispensable(plan, service, recorded):
+        mount = mounts.find_overlapping(earlier.target) if mounts.at(earlier.target) is None else None
+        if mount is None or mount.target in judged or (mount.subpath or "") != (earlier.subpath or ""):
+            continue
+        name = name_for_slot(mount.place, 1)
+        if records.is_same(mount.place, earlier.place) and copies.may_have_data(plan, name):
+            text = (
+                f"the files of {describe_place(name)} would move from {earlier.target} to {mount.target}, where the "
+                f"program may not find them. {copies.advise_keeping_mount(plan, earlier)}"
+            )
+            remedy = (
+                f"To keep their paths, mount a volume with a new name at {mount.target}: the refusal then has the "
+                "commands that copy them"
+            )
+            plan.refuse_unless_allowed([service], text, remedy, places=[name])
+
+
 def _refuse_replacement(plan: Plan, service: Planned, text: str, earlier: RecordedMount, mount: RecordedMount) -> None:
     """The program may take the place of `mount` for its data."""
     old, new = name_for_slot(earlier.place, 1), name_for_slot(mount.place, 1)
@@ -262,7 +290,9 @@ def _refuse_replacement(plan: Plan, service: Planned, text: str, earlier: Record
     if plan.has_data(new):
         advice = datacopy.advise_new_volume(plan, mount)
     elif not _advice_to_choose(plan, service):
-        advice = datacopy.advise_copy(plan, service, earlier, mount, needs_flag=bool(plan.owners_of(new)))
+        is_elsewhere = MountIndex([mount]).find_overlapping(earlier.target) is None
+        needs_flag = bool(plan.owners_of(new)) or (is_path(new) and is_elsewhere)
+        advice = datacopy.advise_copy(plan, service, earlier, mount, needs_flag=needs_flag)
     plan.refuse_unless_allowed([service], text, *advice.remedies, places=[new, old], copy=advice.copy)
 
 
@@ -285,6 +315,9 @@ def _check_dropped(
         for mount in _find_new_mounts(plan, service)
         if not plan.has_data(name_for_slot(mount.place, 1)) or _belongs_to_another_service(plan, service, mount)
     )
+    # A new volume with files is the user's copy. A directory with files may be anything, such as a configuration.
+    has_copy = any(not is_path(mount.place) for mount in gained)
+    new_mounts = MountIndex(_find_new_mounts(plan, service))
     for earlier in dropped:
         old = name_for_slot(earlier.place, 1)
         nesting = nestings.get(earlier.target)
@@ -303,5 +336,20 @@ def _check_dropped(
             why = "is the data of another service" if plan.has_data(new) else copies.describe_emptiness(plan, old)
             text += f", but it would mount {describe_place(new)} at {substitute.target} instead, which {why}"
             _refuse_replacement(plan, service, f"{text}. {remedy}", earlier, substitute)
-        elif service.before is not None and plan.has_data(old) and plan.is_given_up(earlier):
+        elif service.before is None or not plan.is_given_up(earlier):
+            continue
+        elif not (nesting or has_copy or new_mounts.find_overlapping(earlier.target) or plan.request.is_rollback):
+            _refuse_unmounted(plan, service, earlier, gained)
+        elif plan.has_data(old):
             plan.warn(service, f"no longer writes to {describe_place(old)}, which keeps the data of {earlier.target}")
+
+
+def _refuse_unmounted(plan: Plan, service: Planned, earlier: RecordedMount, gained: Sequence[RecordedMount]) -> None:
+    """The program would start empty, and write into its container, which the next task does not get."""
+    old = name_for_slot(earlier.place, 1)
+    doubt = ", whose node did not respond" if copies.silent_nodes(plan, old) else ""
+    text = f"its data at {earlier.target} is in {describe_place(old)}{doubt}, but that path would have no mount"
+    text += f". {copies.advise_keeping_mount(plan, earlier)}"
+    remedy = f"If it is only a cache, first deploy the label {DISPOSABLE}: {earlier.target}"
+    places = [old, *(name_for_slot(mount.place, 1) for mount in gained)]
+    plan.refuse_unless_allowed([service], text, remedy, places=places)

@@ -94,13 +94,6 @@ def test_the_move_removes_a_constraint_that_the_file_has_dropped():
     assert "--constraint-rm 'node.hostname == w2' s_backup && shoal volume move" in text
 
 
-@pytest.mark.parametrize(("target", "warns"), [("/db", True), ("/db/data/17", True), ("/srv", False)])
-def test_a_volume_that_moves_up_or_down_gets_a_warning(target, warns):
-    facts = {"before": {"db": at("v", "/db/data")}, "homes": {"s_db": {"w1"}}}
-    found = stacks.plan({"db": at("v", target)}, copy("v", "w1", "s_db.1"), **facts)
-    assert (found.refusals, any("it starts without them" in text for text in found.warnings)) == ([], warns)
-
-
 @pytest.mark.parametrize(("node", "count"), [("w2", 1), ("w1", 0)])
 def test_no_flag_gives_a_new_service_the_volumes_of_two_nodes(node, count):
     found = join(BEFORE | {"archive": mounting("dumps", "uploads")}, backup_node=node, allow_empty=True)

@@ -176,8 +176,9 @@ def test_a_rollback_returns_to_the_directory_of_a_release() -> None:
     assert "change the data of s_db at /data: /srv/2 -> /srv/1" in found.lines
 
 
-def test_a_dropped_mount_gets_a_warning() -> None:
-    assert check({"db": mounting()}) == ([], ["s_db: no longer writes to volume old, which keeps the data of /data"])
+def test_a_rollback_says_which_mount_it_drops() -> None:
+    warning = "s_db: no longer writes to volume old, which keeps the data of /data"
+    assert check({"db": mounting()}, rollback=True) == ([], [warning])
 
 
 @pytest.mark.parametrize("source", ["bound", "/srv/link"])
@@ -231,7 +232,7 @@ def test_a_volume_stays_outdated_whatever_is_deployed_in_between(between) -> Non
     swarm = Swarm()
     swarm.deploy({"db": at("old")})
     for services in between:
-        swarm.deploy(services, OLD, NEW)
+        swarm.deploy(services, OLD, NEW, allow_empty_volumes=[] if "volumes" in services["db"] else ["new"])
     assert texts(swarm.admit(stack_of({"db": at("old")}), OLD, NEW).plan, RefusalCode.LEFT_DATA)
 
 

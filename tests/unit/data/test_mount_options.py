@@ -137,7 +137,9 @@ def test_the_subpath_of_a_record_of_release_0_5_comes_from_the_spec():
 
 def test_a_path_keeps_its_record_while_it_has_a_tmpfs():
     in_memory = at("data") | {"volumes": [{"type": "tmpfs", "target": "/data"}]}
-    swarm = deployed(at("data"), in_memory, in_memory)
+    swarm = deployed(at("data"))
+    swarm.deploy({"db": in_memory}, DATA, allow_empty_volumes=["data"])
+    swarm.deploy({"db": in_memory}, DATA)
     (text,) = texts(plan_for(swarm, at("new"), DATA))
     assert "its data is in volume data, but it would mount volume new" in text
     assert not plan_for(swarm, at("data"), DATA).refusals

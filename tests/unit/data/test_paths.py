@@ -250,3 +250,41 @@ def calls_for(count):
 
 def test_the_work_for_a_service_grows_only_with_the_number_of_its_volumes():
     assert calls_for(120) < 4.5 * calls_for(30)
+
+
+@pytest.mark.parametrize("name", ["db", "pg"])
+@pytest.mark.parametrize("target", ["/pg", "/pg/data/17"])
+def test_a_volume_with_files_does_not_move_to_a_parent_or_child_directory(target, name):
+    swarm, moved, rows = deployed({"/pg/data": "data"}), {target: "data"}, copy("data", "w1")
+    assert [refusal.place for refusal in refusals(swarm, moved, rows, name=name)] == ["data"], "the files shift"
+    assert not refusals(swarm, moved, rows, name=name, allow_empty_volumes=["data"])
+    assert not refusals(swarm, moved, rows, name=name, is_rollback=True)
+    assert not refusals(swarm, moved, copy("data", "w1", empty=True), name=name)
+    assert not refusals(swarm, {"/srv": "data"}, rows, name=name), "a new image may look there"
+    swarm.deploy({name: mounts(moved)}, rows, allow_empty_volumes=["data"])
+    assert not refusals(swarm, moved, rows, name=name), "the file is unchanged"
+
+
+@pytest.mark.parametrize("others", [{}, {"/etc/pg": "/srv/config"}], ids=["alone", "for a directory"])
+def test_a_mount_with_files_is_not_dropped(others):
+    swarm, copies = deployed({"/pg/data": "data"}), filled("data", "/srv/config")
+    assert [refusal.place for refusal in refusals(swarm, others, *copies)] == ["data"], "the mount is dropped"
+    assert not refusals(swarm, others, *copies, allow_empty_volumes=["data"])
+    assert not refusals(swarm, others, *copies, is_rollback=True)
+    assert not refusals(swarm, others, copy("data", "w1", empty=True), copies[1])
+    swarm.deploy({"db": mounts(others)}, *copies, allow_empty_volumes=["data"])
+    assert not refusals(swarm, others, *copies), "the file is unchanged"
+
+
+@pytest.mark.parametrize("sources", [{}, {"/pg": "data"}], ids=["dropped", "shifted"])
+def test_disposable_data_may_leave_its_path(sources):
+    swarm = Swarm()
+    swarm.deploy({"db": mounts({"/pg/data": "data"}, labels={"shoal.disposable": "/pg/data"})})
+    assert not refusals(swarm, sources, *filled("data"))
+
+
+def test_a_mount_may_go_with_its_service_or_while_another_one_writes_to_it():
+    swarm, writer = Swarm(), mounts({"/files": "data"}, image="other")
+    swarm.deploy({"db": mounts({"/pg/data": "data"}), "web": writer})
+    for services in ({"db": mounts({}), "web": writer}, {"proxy": mounts({}, image="proxy")}):
+        assert not swarm.admit(stack_of(services), *filled("data")).plan.refusals

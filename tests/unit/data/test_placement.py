@@ -254,9 +254,13 @@ def anonymous(name: str, **keys: Any) -> dict[str, Any]:
 def test_a_renamed_service_does_not_lose_its_anonymous_volume() -> None:
     before, data = {"db": anonymous("s_db-{{.Task.Slot}}")}, copy("s_db-1", "w1", "s_db.1")
     assert "the data of s_db is in volume s_db-1" in placed({"pg": anonymous("s_pg-1")}, data, before=before)[0]
-    assert placed({"cache": anonymous("s_cache-1", image="other")}, data, before=before) == {}
+    other_image = {"fork": anonymous("s_fork-1", image="other")}
+    assert "the data of s_db is in volume s_db-1" in str(placed(other_image, data, before=before)), "it is left behind"
+    cache = {"db": anonymous("s_db-{{.Task.Slot}}", labels={"shoal.disposable": "true"})}
+    assert placed(other_image, data, before=cache) == {}
+    assert placed({"web": mounting(image="other")}, data, before=before) == {}
     other_program = {"db": mounting(image="other"), "pg": anonymous("s_pg-1")}
-    assert "the data of s_db is in volume s_db-1" in placed(other_program, data, before=before)[0]
+    assert "the data of s_db is in volume s_db-1" in str(placed(other_program, data, before=before))
 
 
 def test_an_adopted_volume_gets_no_second_replica() -> None:

@@ -7,13 +7,14 @@ import hashlib
 import json
 import posixpath
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from api.errors import NotFound, ShoalError
+from api.rules import disposable
 from api.rules.specparts import image_and_build, with_container
 from api.types.base import Api
 from api.types.container import ContainerBrief, MountPoint
@@ -108,6 +109,21 @@ def _warn_about_compose_volumes(lookups: ImageLookups, spec: ServiceSpec, paths:
                         f"container {container.names[0].lstrip('/')} has {mount.destination} in the anonymous volume "
                         f"{mount.name}. To keep the data, mount it as an external volume before docker compose down"
                     )
+
+
+def find_abandoned(lookups: ImageLookups, spec: ServiceSpec, leaving: Iterable[Deployed]) -> Iterator[str]:
+    """For a new service, after `name_volumes`: the risks if it is one of `leaving` under another name. The managers
+    know only named volumes, and not those that `docker stack deploy` or an earlier release has left to the task."""
+    paths = {_normalize_path(mount.target) for mount in mounts_of(spec) if is_anonymous(mount)}
+    for old in leaving if paths else ():
+        if old.spec.mode.is_job or old.spec.mode.on_each_node or replicas_of(old.spec, old) > 1:
+            continue  # each of their tasks has started empty
+        for path, name in sorted((_find_volumes_in_use(lookups, old) or {}).items()):
+            if path in paths and not disposable.covers_path(old.spec.labels, path):
+                yield (
+                    f"would start with an empty {path}, where {old.spec.name} has the anonymous volume {name}. To keep "
+                    f"the data, mount an external volume with that name at {path}"
+                )
 
 
 def prefetch_volumes_in_use(lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed]) -> None:

@@ -8,9 +8,11 @@ import pytest
 
 from api.errors import NotFound, Upstream
 from api.types.auth import LIMIT_REACHED
-from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec, UpdateConfig
+from api.types.labels import ANONYMOUS_LABEL
+from api.types.swarm import ContainerSpec, Mount, ServiceSpec, TaskSpec, UpdateConfig, VolumeOptions
 from api.types.volumeviews import Images
 from cli.swarm.deploy.model import STACK, StackService
+from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.deploy.translate import anonymous, deferred
 from cli.swarm.deploy.translate.images import may_arrive_unread
 from cli.swarm.deploy.translate.lookups import ImageLookups
@@ -89,3 +91,16 @@ def test_an_update_that_keeps_its_image_needs_no_registry(monkeypatch):
     risks, notes = update(monkeypatch, "app:new", "app:new")
     assert risks == []
     assert notes == []
+
+
+@pytest.mark.parametrize(
+    ("path", "labels", "count"), [("/data", {}, 1), ("/other", {}, 0), ("/data", {"shoal.disposable": "/data"}, 0)]
+)
+def test_a_rename_does_not_leave_a_volume_that_only_the_old_task_has(monkeypatch, path, labels, count):
+    monkeypatch.setattr(anonymous, "_find_volumes_in_use", lambda *_: {"/data": "a" * 64})
+    mount = Mount(
+        type="volume", source="new", target=path, volume_options=VolumeOptions(labels={ANONYMOUS_LABEL: path})
+    )
+    renamed = ServiceSpec(name="s_pg", task_template=TaskSpec(container_spec=ContainerSpec(mounts=[mount])))
+    old = Deployed("id", 1, ServiceSpec(name="s_db", labels=labels))
+    assert len(list(anonymous.find_abandoned(ImageLookups(Manager()), renamed, [old]))) == count

@@ -13,6 +13,7 @@ from tests.unit.data.pairs.grammar import DATA_NODE, EXTERNAL, NAMED
 
 BY_HAND = (
     "copy the directory",
+    "If it is only a cache",
     "Copy its directories",
     "Among several copies",
     "For a path on shared storage",

@@ -18,13 +18,14 @@ def the_volume_moves_to_another_path(finding):
 
 
 def the_path_is_no_longer_mounted(finding):
-    """The file drops a mount, and adds no empty one. That also ends a cache, so it only warns."""
+    """A rollback drops a mount, or a file drops one to which another service goes on writing."""
     replica = finding.replica
     if replica is None or replica.data_mount is not None:
         return False
     first = finding.case.first
     earlier = {first.place_of(mount) for mount in first.mounts_of(first.name)}
-    return finding.case.command == "rollback" or replica.written_places() <= earlier
+    is_shared = bool(finding.case.second.second_service) or replica.file.name != first.name
+    return finding.case.command == "rollback" or (is_shared and replica.written_places() <= earlier)
 
 
 def a_rollback_returns_to_a_directory(finding):
