@@ -9,15 +9,17 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules import templates
+from api.rules import httplabels, templates
 from api.types.datarecords import DataRecord, Grant
+from api.types.labels import SCHEDULE
 from api.types.lease import is_exclusive
 from api.types.mountsharing import place_of
 from api.types.objects import Service, Task, TaskState
+from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import ServiceSpec
-from manager.data.places import Place, mounted_places
+from manager.data.places import Place, mounted_places, written_places
 from manager.data.records import record_of
-from manager.data.replicas import allows_sharing, replicas_may_share
+from manager.data.replicas import allows_sharing, has_declared_replicas, replicas_may_share
 from manager.store.view import View
 
 
@@ -58,6 +60,27 @@ def may_share(one: Writer, other: Writer) -> bool:
         allows_sharing(own.spec) or Grant(place=own.place.name, service=partner.spec.name) in own.record.grants
         for own, partner in ((one, other), (other, one))
     )
+
+
+def was_declared_single(writer: Writer, services: Iterable[Service]) -> bool:
+    """Whether nothing says that the data can have several writers. Without a file or a label, Docker's rules hold."""
+    spec, record = writer.spec, writer.record
+    if has_declared_replicas(spec, record) or not (record.is_from_file or writer.place.is_guarded):
+        return False
+    if httplabels.HOST in spec.labels:  # web applications are made to run in several replicas
+        return False
+    for other in services:
+        for place in written_places(other.spec):
+            is_partner = place.name == writer.place.name and other.spec.name != spec.name
+            if is_partner and may_share(writer, Writer(other.spec, record_of(other), place)):
+                return False
+    return True
+
+
+def keeps_writing(service: Service) -> bool:
+    """Whether it is a server. The tasks of jobs, schedules and `shoal run` end by themselves."""
+    spec = service.spec
+    return spec.mode.replicated is not None and SCHEDULE not in spec.labels and ONE_OFF_LABEL not in spec.labels
 
 
 def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Task, Files]]:

@@ -5,20 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from api.rules import httplabels
 from api.rules.hints import advise_label
-from api.types.labels import DISPOSABLE, SCHEDULE
+from api.types.labels import DISPOSABLE
 from api.types.mountsharing import volumes_of_all_replicas
 from api.types.objects import Service, TaskState
 from api.types.overview import Problem
-from api.types.stacks import ONE_OFF_LABEL
 from api.types.volumelocations import SHARE_LABEL
 from base.hostsocket import DOCKER
 from manager.data import stranded
-from manager.data.places import Place, describe_place, is_path, name_for_slot, written_places
+from manager.data.places import Place, describe_place, is_path, name_for_slot
 from manager.data.records import record_of, stack_of, unaccepted_changes
 from manager.data.replicas import has_declared_replicas
-from manager.data.writers import Files, Writer, may_share, written_files
+from manager.data.writers import Files, Writer, keeps_writing, may_share, was_declared_single, written_files
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
@@ -34,7 +32,7 @@ def data_problems(view: View) -> Iterator[Problem]:
         yield from _check_changed_data(service)
         yield from _check_divided_data(view, service)
         yield from _check_stranded_data(view, service)
-    yield from _check_second_writers(view, [service for service in services if _keeps_writing(service)])
+    yield from _check_second_writers(view, [service for service in services if keeps_writing(service)])
 
 
 def _check_changed_data(service: Service) -> Iterator[Problem]:
@@ -58,7 +56,7 @@ def _check_changed_data(service: Service) -> Iterator[Problem]:
 def _check_divided_data(view: View, service: Service) -> Iterator[Problem]:
     """A file means one volume for all replicas. Only a warning, because the volume may be a cache."""
     name, record = service.spec.name, record_of(service)
-    if not record.is_from_file or has_declared_replicas(service.spec, record) or not _keeps_writing(service):
+    if not record.is_from_file or has_declared_replicas(service.spec, record) or not keeps_writing(service):
         return
     tasks = view.tasks_of_service(service.id)
     nodes = {task.slot: task.node_id for task in tasks if task.wanted and task.status.state is TaskState.RUNNING}
@@ -91,11 +89,6 @@ def _check_stranded_data(view: View, service: Service) -> Iterator[Problem]:
         )
 
 
-def _keeps_writing(service: Service) -> bool:
-    spec = service.spec
-    return spec.mode.replicated is not None and SCHEDULE not in spec.labels and ONE_OFF_LABEL not in spec.labels
-
-
 def _check_second_writers(view: View, services: Sequence[Service]) -> Iterator[Problem]:
     """`services`: the oldest first."""
     writing: dict[tuple[str, Files], dict[str, tuple[Service, Place, set[int]]]] = {}
@@ -110,7 +103,7 @@ def _check_second_writers(view: View, services: Sequence[Service]) -> Iterator[P
         earlier: list[tuple[Service, Writer]] = []
         for service, place, slots in users.values():
             writer = Writer(service.spec, record_of(service), place)
-            if len(slots) > 1 and _was_declared_single(writer, services):
+            if len(slots) > 1 and was_declared_single(writer, services):
                 yield _sharing_replicas_problem(service, where)
             rivals = [(other, theirs) for other, theirs in earlier if not may_share(writer, theirs)]
             if rivals:
@@ -118,21 +111,6 @@ def _check_second_writers(view: View, services: Sequence[Service]) -> Iterator[P
                 problem = _sharing_services_problem(service, other, where)
                 yield problem if _is_fault(writer, theirs) else as_warning(problem)
             earlier.append((service, writer))
-
-
-def _was_declared_single(writer: Writer, services: Sequence[Service]) -> bool:
-    """Whether nothing says that the data can have several writers. Without a file or a label, Docker's rules hold."""
-    spec, record = writer.spec, writer.record
-    if has_declared_replicas(spec, record) or not (record.is_from_file or writer.place.is_guarded):
-        return False
-    if httplabels.HOST in spec.labels:  # web applications are made to run in several replicas
-        return False
-    for other in services:
-        for place in written_places(other.spec):
-            is_partner = place.name == writer.place.name and other.spec.name != spec.name
-            if is_partner and may_share(writer, Writer(other.spec, record_of(other), place)):
-                return False
-    return True
 
 
 def _is_fault(one: Writer, other: Writer) -> bool:

@@ -71,6 +71,24 @@ MUTATIONS = (
         test="tests/unit/cli/deploy/test_unknown_volumes.py::test_a_rename_does_not_leave_a_volume_that_only_the_old_task_has[/data-labels0-1]",
         fails_with="assert 0 == 1",
     ),
+    Mutation(
+        name="scaling-starts-a-second-writer",
+        file="manager/data/plan/replicas.py",
+        old="if plan.request.counts and not is_exempt and",
+        new="if False and",
+        loses="a database, on whose files shoal scale starts a second server",
+        test="tests/unit/data/test_replicas.py::test_scaling_refuses_what_would_be_reported_as_two_writers[a pinned database]",
+        fails_with="assert False == True",
+    ),
+    Mutation(
+        name="scaling-starts-a-service-beside-another-writer",
+        file="manager/data/plan/sharing.py",
+        old="not (is_fault or self._is_one_owners())",
+        new="not self._is_one_owners()",
+        loses="a directory to which a second service of the stack begins to write",
+        test="tests/unit/data/test_replicas.py::test_scaling_beside_a_service_of_the_same_stack_needs_declared_sharing[labels0-True-/srv/v]",
+        fails_with="assert False == True",
+    ),
     # Raft and its storage
     Mutation(
         name="raft-commits-an-older-term",

@@ -19,6 +19,7 @@ from manager.data.places import Place, describe_place, is_path, mounted_places, 
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import allows_sharing, replicas_may_share
+from manager.data.writers import Writer, keeps_writing, was_declared_single
 from manager.labels import disposable
 from manager.labels.definitions import is_replicated, stays_with_data
 
@@ -84,6 +85,8 @@ def check(plan: Plan, service: Planned, location: Location | None) -> None:
         if is_elsewhere and service.before is not None and stays_with_data(service.spec.labels):
             _check_other_nodes(plan, service, [*common, *_find_read_only_data(service)])
         _check_anonymous_volumes(plan, service)
+    if plan.request.counts and not is_exempt and len(plan.result.refusals) == refusals:
+        _check_scaled_writers(plan, service, common, 1 if is_together else len(nodes))
     if volumes and not is_together and len(plan.result.refusals) == refusals:
         text = f"each node has its own volume {volumes[0].mount.source}"
         if may_share(plan, service):
@@ -108,11 +111,28 @@ def _written_place_names(service: Planned) -> list[str]:
 
 def _check_second_writer(plan: Plan, service: Planned, places: list[Place]) -> None:
     guarded = [place for place in places if place.is_guarded and not is_adopted(place.mount)]
-    if not guarded or may_share(plan, service):
+    if guarded and not may_share(plan, service):
+        _refuse_second_writer(plan, service, guarded[0])
+
+
+def _check_scaled_writers(plan: Plan, service: Planned, places: list[Place], nodes: int) -> None:
+    """A count in a file declares that the program runs in several replicas, and `shoal scale` does not. So it must not
+    cause the fault `two-writers`. `nodes`: over how many the replicas spread."""
+    placement = service.spec.task_template.placement
+    is_one_per_node = service.replicas <= nodes or (placement is not None and placement.max_replicas == 1)
+    if is_one_per_node or service.before is None or service.replicas <= replicas_of(service.before.spec):
         return
+    servers = list(filter(keeps_writing, plan.others))
+    for place in places:
+        if not is_adopted(place.mount) and was_declared_single(Writer(service.spec, service.record, place), servers):
+            _refuse_second_writer(plan, service, place)
+            return
+
+
+def _refuse_second_writer(plan: Plan, service: Planned, place: Place) -> None:
     # The revision of a rollback cannot get the label.
     advice = "deploy that version from a file, and " if plan.request.is_rollback else ""
-    text = f"all its replicas would write to {describe_place(guarded[0].name)}, which has had one writer so far"
+    text = f"all its replicas would write to {describe_place(place.name)}, which has had one writer so far"
     plan.refuse(
         service,
         RefusalCode.SECOND_WRITER,

@@ -167,9 +167,9 @@ class _Meeting:
         # A job ends by itself. A rollback may return to sharing that no record has any more, unless a label forbids it.
         is_exempt = service.spec.mode.is_job or SCHEDULE in service.spec.labels
         is_exempt |= request.is_restore or (request.is_rollback and not is_guarded)
-        # `docker stack deploy` may have left no grant for its file, and scaling has no file that could declare one.
-        is_exempt |= bool(request.counts) and not is_guarded and stack == records.stack_of(service.spec)
-        if is_exempt or not self._is_one_owners():
+        # Scaling stores no grant, so two services of one stack would be the fault `two-writers`, whoever owns the data.
+        is_fault = bool(request.counts) and stack != "" and stack == records.stack_of(service.spec)
+        if is_exempt or not (is_fault or self._is_one_owners()):
             if self._meets:
                 self._plan.warn(service, f"{text}. Two servers on the same files corrupt a database")
             return True

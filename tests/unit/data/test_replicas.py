@@ -59,7 +59,7 @@ def test_a_rename_at_scale_0_does_not_make_the_data_new():
     assert texts(scale(swarm, 2), RefusalCode.SECOND_WRITER)
     assert texts(deploy(swarm, at("v", on=ON_W1, labels=MOVE, replicas=2)), RefusalCode.SECOND_WRITER)
     assert not scale(swarm, 1).refusals
-    assert not scale(swarm, 2, replace(ROWS, empty=True)).refusals
+    assert not deploy(swarm, at("v", on=ON_W1, labels=MOVE, replicas=2), replace(ROWS, empty=True)).refusals
 
 
 def test_a_rollback_does_not_bring_back_the_label_of_an_earlier_release_as_consent():
@@ -71,15 +71,42 @@ def test_a_rollback_does_not_bring_back_the_label_of_an_earlier_release_as_conse
     assert not deploy(running(at("v", on=ON_W1, labels=labelled)), two, rollback_to=1).refusals
 
 
-@pytest.mark.parametrize(("labels", "is_refused"), [({}, False), (MOVE, True)], ids=["no guard", "move"])
-def test_scaling_beside_a_service_of_the_same_stack_is_refused_only_for_guarded_data(labels, is_refused):
+@pytest.mark.parametrize("source", ["v", "/srv/v"])
+@pytest.mark.parametrize(("labels", "is_refused"), [({}, True), (MOVE, True), ({SHARE_LABEL: "true"}, False)])
+def test_scaling_beside_a_service_of_the_same_stack_needs_declared_sharing(labels, is_refused, source):
     swarm = Swarm()
-    web, worker = specs_of({"web": at("v", on=ON_W1, labels=labels), "db": at("v", on=ON_W1, replicas=0)})
+    web, worker = specs_of({"web": at(source, on=ON_W1, labels=labels), "db": at(source, on=ON_W1, replicas=0)})
     swarm.run(web, ["w1"])
     swarm.run(worker)
-    plan = scale(swarm, 1)
-    assert bool(texts(plan, RefusalCode.SECOND_WRITER)) == is_refused
-    assert any("which s_web uses too" in text for text in plan.warnings) != is_refused
+    assert bool(texts(scale(swarm, 1), RefusalCode.SECOND_WRITER)) == is_refused
+
+
+SINGLE = at("v", on=ON_W1)
+FILES = {
+    "a pinned database": ({"db": SINGLE}, True),
+    "a directory": ({"db": at("/srv/db", on=ON_W1)}, True),
+    "a web application": ({"db": at("v", on=ON_W1, labels={"shoal.http.host": "shop.example.com"})}, False),
+    "the label": ({"db": at("v", on=ON_W1, labels={SHARE_LABEL: "true"})}, False),
+    "a count in the file": ({"db": at("v", on=ON_W1, replicas=2)}, False),
+    "shared in the file": ({"db": SINGLE, "web": SINGLE}, False),
+}
+
+
+@pytest.mark.parametrize(("services", "is_fault"), FILES.values(), ids=FILES)
+def test_scaling_refuses_what_would_be_reported_as_two_writers(services, is_fault):
+    swarm = Swarm()
+    swarm.deploy(services)
+    assert bool(texts(scale(swarm, 3), RefusalCode.SECOND_WRITER)) == is_fault
+    assert not scale(swarm, 0).refusals
+    service = swarm.view.service_named("s_db")
+    swarm.run(service.spec, ["w1"] * 3, service.data)
+    assert bool(list(data_problems(swarm.view))) == is_fault
+
+
+def test_more_replicas_than_nodes_would_share_one():
+    swarm = running(at("v"))
+    assert not scale(swarm, 3, allow_empty=True).refusals
+    assert texts(scale(swarm, 4, allow_empty=True), RefusalCode.SECOND_WRITER)
 
 
 @pytest.mark.parametrize(("paths", "is_refused"), [("true", False), ("/data", False), ("/cache", True)])
@@ -100,7 +127,6 @@ def test_a_guarded_directory_gets_no_second_writer():
 def test_other_replicas_share_a_node_as_under_compose(labels):
     swarm = running(at("v", on=ON_W1, labels=labels))
     assert not deploy(swarm, at("v", on=ON_W1, labels=labels, replicas=2)).refusals
-    assert not scale(swarm, 2).refusals
 
 
 def test_replicas_that_share_today_may_get_more():

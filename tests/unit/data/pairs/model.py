@@ -196,6 +196,8 @@ def _is_harmless(site, case):
     file = case.second
     if file.replicas > 1 and not file.node:
         return False  # the second replica may run on any node
+    if case.command == "scale" and file.replicas > case.first.replicas == 1 and not file.declares_sharing:
+        return False  # only a count in the file declares that the program runs in several replicas
     mounts = [mount for mount in file.mounts_of(file.name) if mount.source.startswith(EXTERNAL)]
     if any((file.node or DATA_NODE, file.place_of(mount)) not in site.has_files for mount in mounts):
         return False  # Compose refuses an external volume that does not exist
