@@ -89,6 +89,24 @@ MUTATIONS = (
         test="tests/unit/data/test_replicas.py::test_scaling_beside_a_service_of_the_same_stack_needs_declared_sharing[labels0-True-/srv/v]",
         fails_with="assert False == True",
     ),
+    Mutation(
+        name="replicated-service-returns-empty",
+        file="manager/data/plan/lost.py",
+        old=" or _describe_lost_members(plan, service, mount, slots)",
+        new="",
+        loses="the data of a replicated service, whose members form a new cluster without it",
+        test="tests/unit/data/test_lost_data.py::test_a_replicated_service_does_not_return_without_any_of_its_volumes",
+        fails_with="all members start empty",
+    ),
+    Mutation(
+        name="members-need-no-health-check",
+        file="cli/swarm/deploy/checks/members.py",
+        old="return check is not None and bool(check.test)",
+        new="return True",
+        loses="the data of the members that an update stops before a new one has copied it",
+        test="tests/unit/cli/deploy/test_members.py::test_new_members_need_a_health_check[new]",
+        fails_with="assert False == True",
+    ),
     # Raft and its storage
     Mutation(
         name="raft-commits-an-older-term",

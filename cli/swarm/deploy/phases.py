@@ -21,7 +21,7 @@ from cli import output
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project, references_in
 from cli.swarm.deploy import origin, selection
-from cli.swarm.deploy.checks import assets, differences, grants, hostnetworks, usedports
+from cli.swarm.deploy.checks import assets, differences, grants, hostnetworks, members, usedports
 from cli.swarm.deploy.checks.exposure import Exposure
 from cli.swarm.deploy.checks.variablecheck import check_variables
 from cli.swarm.deploy.lock import history_of
@@ -279,8 +279,8 @@ class FilePhases:
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
         exposure.complete()
-        if exposure.refusals:
-            raise refusal("", exposure.refusals)
+        if refusals := [*exposure.refusals, *members.find_refusals(lookups, stack, current)]:
+            raise refusal("", refusals)
         self._planner.standing_notes += exposure.notes
         self._planner.lost_outbound = exposure.lost_outbound
         stack.nodes, stack.this_node = nodes, self._info.swarm.node_id

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+from api.types.datarecords import RecordedMount
 from api.types.labels import PREFER
 from api.types.objects import Node
 from manager.data import records
@@ -24,7 +27,7 @@ def check(plan: Plan, service: Planned) -> None:
         if name in service.earlier_places or disposable.covers_path(labels, mount.target):
             continue
         exists = any(plan.has_data(name_for_slot(mount.place, slot)) for slot in slots)
-        if not exists and (reason := _describe_loss(plan, name)):
+        if not exists and (reason := _describe_loss(plan, name) or _describe_lost_members(plan, service, mount, slots)):
             remedy = "To keep the data, bring it back first, for example with shoal volume restore"
             plan.refuse_unless_allowed([service], f"{describe_place(name)} {reason}", remedy, places=[name])
 
@@ -40,3 +43,15 @@ def _describe_loss(plan: Plan, place: str) -> str:
     if row is not None and row.node_id and plan.view.get(Node, row.node_id) is None and not is_path(place):
         return "was on a node that has left the swarm"
     return ""
+
+
+def _describe_lost_members(plan: Plan, service: Planned, mount: RecordedMount, slots: Collection[int]) -> str:
+    """A record names only one member's node. So for a replicated service, the volumes themselves have to be there."""
+    if not is_replicated(service.spec.labels) or not plan.owners_of(mount.place):
+        return ""
+    # The members wait for a node that does not respond.
+    if any(member.volume_set.node_id in plan.survey.silent for member in service.sets.values()):
+        return ""
+    if any(plan.copies_of(name_for_slot(mount.place, slot)) for slot in slots):
+        return ""
+    return "is on no node any more, so all members would start empty"

@@ -37,3 +37,12 @@ def test_a_service_does_not_start_empty_while_its_restore_is_unfinished(name, is
     if is_removed:
         swarm.remove("s_db")
     assert_needs_data_or_flag(swarm, {name: at(source)}, source, "shoal site restore")
+
+
+def test_a_replicated_service_does_not_return_without_any_of_its_volumes():
+    swarm, members = Swarm(), {"db": at("data", replicas=2, labels={"shoal.volumes": "replicated"})}
+    swarm.deploy(members, homes=())  # the record of a removed service names no node for members that were lost
+    swarm.remove("s_db")
+    assert texts(swarm.admit(stack_of(members)).plan), "all members start empty"
+    assert_needs_data_or_flag(swarm, members, "data", "is on no node any more")
+    assert not swarm.admit(stack_of(members), copy("data", "w1", empty=True)).plan.refusals

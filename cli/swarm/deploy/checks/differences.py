@@ -174,7 +174,7 @@ def unchanged_jobs(stack: Stack, changed: Collection[str]) -> Iterator[str]:
 
 
 def _warn_about_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthCheck]) -> Iterator[str]:
-    check = _health_check(spec, image_checks)
+    check = find_health_check(spec, image_checks)
     has_data = has_writable_data(mounts_of(spec))
     if has_data and check is not None and not check.start_period and check.interval > LATE_CHECK_S * NS:
         yield (
@@ -320,7 +320,7 @@ def uses_host_network(spec: ServiceSpec) -> bool:
     return any(attachment.target == HOST_NETWORK for attachment in spec.task_template.networks)
 
 
-def _health_check(spec: ServiceSpec, image_checks: Mapping[str, HealthCheck]) -> HealthCheck | None:
+def find_health_check(spec: ServiceSpec, image_checks: Mapping[str, HealthCheck]) -> HealthCheck | None:
     """The one that decides whether a task serves. What the file leaves out comes from the image."""
     own, inherited = spec.task_template.container_spec.healthcheck, image_checks.get(pinned_image(spec))
     check = own or inherited
