@@ -68,7 +68,7 @@ MUTATIONS = (
         old="for old in leaving if paths else ():",
         new="for old in ():",
         loses="the anonymous volume of a service that docker stack deploy has created",
-        test="tests/unit/cli/deploy/test_unknown_volumes.py::test_a_rename_does_not_leave_a_volume_that_only_the_old_task_has[/data-labels0-1]",
+        test="tests/unit/cli/deploy/test_unknown_volumes.py::test_a_rename_keeps_the_volume_of_the_old_task[/data-labels0-1]",
         fails_with="assert 0 == 1",
     ),
     Mutation(
@@ -86,7 +86,7 @@ MUTATIONS = (
         old="not (is_fault or self._is_one_owners())",
         new="not self._is_one_owners()",
         loses="a directory to which a second service of the stack begins to write",
-        test="tests/unit/data/test_replicas.py::test_scaling_beside_a_service_of_the_same_stack_needs_declared_sharing[labels0-True-/srv/v]",
+        test="tests/unit/data/test_replicas.py::test_scaling_beside_another_writer_needs_declared_sharing[labels0-True-/srv/v]",
         fails_with="assert False == True",
     ),
     Mutation(

@@ -4,6 +4,7 @@ services:
     image: ${REGISTRY}/site/app
     command: [sleep, infinity]
     init: true
+    healthcheck: {test: [CMD, "true"], interval: 1s}
     environment: {TOKEN: "${TOKEN}"}
     secrets: [key]
     volumes: ["members:/data"]

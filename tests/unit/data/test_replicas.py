@@ -73,7 +73,7 @@ def test_a_rollback_does_not_bring_back_the_label_of_an_earlier_release_as_conse
 
 @pytest.mark.parametrize("source", ["v", "/srv/v"])
 @pytest.mark.parametrize(("labels", "is_refused"), [({}, True), (MOVE, True), ({SHARE_LABEL: "true"}, False)])
-def test_scaling_beside_a_service_of_the_same_stack_needs_declared_sharing(labels, is_refused, source):
+def test_scaling_beside_another_writer_needs_declared_sharing(labels, is_refused, source):
     swarm = Swarm()
     web, worker = specs_of({"web": at(source, on=ON_W1, labels=labels), "db": at(source, on=ON_W1, replicas=0)})
     swarm.run(web, ["w1"])

@@ -26,7 +26,7 @@ def find_refusals(lookups: ImageLookups, stack: Stack, current: Mapping[str, Dep
         if _is_replicated(spec) and _starts_members(service, before) and not _has_health_check(lookups, spec):
             yield (
                 f"{spec.name}: has {VOLUMES}: {REPLICATED} and no health check, so a member would count as current "
-                "before it has copied the data. Add a healthcheck that passes only once the member has joined the others"
+                "before it has copied the data. Add a healthcheck that passes only once the member has joined"
             )
 
 

@@ -96,7 +96,7 @@ def test_an_update_that_keeps_its_image_needs_no_registry(monkeypatch):
 @pytest.mark.parametrize(
     ("path", "labels", "count"), [("/data", {}, 1), ("/other", {}, 0), ("/data", {"shoal.disposable": "/data"}, 0)]
 )
-def test_a_rename_does_not_leave_a_volume_that_only_the_old_task_has(monkeypatch, path, labels, count):
+def test_a_rename_keeps_the_volume_of_the_old_task(monkeypatch, path, labels, count):
     monkeypatch.setattr(anonymous, "_find_volumes_in_use", lambda *_: {"/data": "a" * 64})
     mount = Mount(
         type="volume", source="new", target=path, volume_options=VolumeOptions(labels={ANONYMOUS_LABEL: path})
