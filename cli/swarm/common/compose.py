@@ -129,6 +129,14 @@ class Project:
         """Returns the paths of the files that Compose merges."""
         return self._files or self._found_files
 
+    def find_implied_override(self) -> str:
+        """Returns the name of the override file that Compose merges although nobody has named it; empty if none."""
+        if self._files or not any((self.directory / name).exists() for name in OVERRIDE_NAMES):
+            return ""
+        if self._may_set_compose_file() and self._read_compose_file_variable():
+            return ""
+        return "".join(map(os.path.basename, self._found_files[1:]))
+
     @cached_property
     def _found_files(self) -> list[str]:
         if self._may_set_compose_file() and (named := self._read_compose_file_variable()):

@@ -20,12 +20,13 @@ from cli.swarm.common.connection import connect
 from cli.swarm.common.project import stores_values
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks import usedports
+from cli.swarm.deploy.checks.override import choose_project
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET
 from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.lock import history_of, hold_lock, stack_path
 from cli.swarm.deploy.model import service_name
 from cli.swarm.deploy.options import add_arguments, manager_info
-from cli.swarm.deploy.phases import FilePhases
+from cli.swarm.deploy.phases import FilePhases, is_on_manager
 from cli.swarm.deploy.plan.changes import ALLOW_UNKNOWN_LABELS
 from cli.swarm.deploy.plan.dataplan import parse
 from cli.swarm.deploy.swarm import Json, services_of
@@ -102,7 +103,7 @@ def main(words: Sequence[str]) -> str:
 
 def _deploy(client: Client, args: argparse.Namespace) -> str:
     info = manager_info(client, args)
-    project = Project(args.name, client.environment, files=args.file, env_files=args.env_file, profiles=args.profile)
+    project = choose_project(client, args, is_on_manager=is_on_manager(client, info))
     output.warn(git.describe_refusal(project.directory))
     name, config = _load_local(client, project, args)
     if name == args.images_from:

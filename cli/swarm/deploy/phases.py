@@ -374,6 +374,10 @@ def _find_orphans(project: Project, stack: str, others: set[str]) -> list[str]:
     return sorted(others - {service_name(stack, key) for key in project.all_services()}) if others else []
 
 
+def is_on_manager(client: Client, info: SystemInfo) -> bool:
+    return client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
+
+
 def describe_workstation(
     client: Client,
     project: Project,
@@ -383,8 +387,7 @@ def describe_workstation(
     history: StackHistory,
     args: argparse.Namespace,
 ) -> Workstation:
-    is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
-    is_manager = is_here and not args.no_project_mounts
+    is_manager = is_on_manager(client, info) and not args.no_project_mounts
     specs = {name: service.spec for name, service in current.items()}
     mounts = (mount for spec in specs.values() for mount in spec.task_template.container_spec.mounts)
     return Workstation(
