@@ -112,6 +112,8 @@ class Origin(Spec, frozen=True, kw_only=True):
     committed_files: dict[str, str] = {}
     """By their paths in the repository, git's IDs of the Compose files. Empty unless the checkout was clean, and the
     commit has them all. With them, a clone without the history can tell whether a later commit has changed them."""
+    empty_variables: list[str] | None = None
+    """The variables that may be unset, because they were empty or the user has allowed it. None before 0.10.0."""
 
 
 class StackRevision(Record, frozen=True, kw_only=True):

@@ -234,7 +234,8 @@ FIELDS: Final[dict[str, Fields]] = {
     "stacks.Failure": Fields("NotDeployed", Reason=mask_error, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.Origin": Fields(
-        "CommittedFiles Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues CommitTime WritableCopies"
+        "CommittedFiles Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues CommitTime WritableCopies",
+        EmptyVariables=hide_all,
     ),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "

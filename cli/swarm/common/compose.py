@@ -26,6 +26,7 @@ OVERRIDE_NAMES: Final = (
     *("docker-compose.override.yml", "docker-compose.override.yaml"),
 )
 """Both in the order in which Compose prefers them."""
+MARKED: Final = "x-marked-variables"
 _EXTRA_SERVICE: Final = "references-in-labels"
 _KEY: Final = re.compile(r"[A-Za-z0-9._-]+")
 _MAPPING_KEY: Final = re.compile(r"""(?<![A-Za-z0-9._-])([A-Za-z0-9._-]+)["']?[ \t]*:""")
@@ -262,16 +263,14 @@ class Project:
         return dict(json.loads(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
 
     def show_warnings(self) -> None:
-        """After `load_config`. Compose repeats a warning for each use of a variable, and a file may leave dozens unset
-        on purpose."""
-        unset = []
+        """After `load_config`. A deployment has its own rules for the variables that are not set."""
         for text in self._warnings:
-            if variable := _UNSET.match(text):
-                unset.append(variable[1])
-            elif not _OBSOLETE_VERSION.search(text) and not _ONLY_FOR_SWARM.search(text):
+            if not any(pattern.search(text) for pattern in (_UNSET, _OBSOLETE_VERSION, _ONLY_FOR_SWARM)):
                 output.warn(text)
-        if unset:
-            output.warn(f"these variables are not set, and count as empty: {', '.join(sorted(unset))}")
+
+    def list_unset(self) -> list[str]:
+        """After `load_config`. Returns the variables that Compose has taken for empty, because they have no default."""
+        return sorted({match[1] for text in self._warnings if (match := _UNSET.match(text))})
 
     def read_templates(self) -> list[Any]:
         """Returns the file before interpolation, as one or more documents."""
@@ -298,17 +297,18 @@ class Project:
         return name in self._environment
 
     def with_marks(self, mark: Callable[[str], str]) -> list[dict[str, Any]]:
-        """The file, read with `mark(NAME)` as the value of each variable that Compose has found unset."""
+        """The file, read with `mark(NAME)` as the value of each variable that Compose has found unset. Each
+        reading lists its variables under `MARKED`."""
 
         def read(names: Sequence[str]) -> list[dict[str, Any]]:
             done = self._run_compose("config", "--format=json", variables={name: mark(name) for name in names})
             if not done.returncode:
-                return [json.loads(done.stdout.replace("$$", "$"))]
+                return [json.loads(done.stdout.replace("$$", "$")) | {MARKED: list(names)}]
             # A mark is no valid port or number, so the other variables are read without that one.
             half = len(names) // 2
             return [*read(names[:half]), *read(names[half:])] if half else []
 
-        unset = [match[1] for text in self._warnings if (match := _UNSET.match(text))]
+        unset = self.list_unset()
         return read(unset) if unset else []
 
     def build(self, changes: Mapping[str, str], options: Sequence[str]) -> None:

@@ -107,6 +107,12 @@ def find_writable_copies(history: StackHistory) -> list[str]:
     return []
 
 
+def find_empty_variables(history: StackHistory) -> list[str] | None:
+    """Returns the live `Origin.empty_variables`."""
+    live = find_live(history)
+    return None if live is None else live.origin.empty_variables
+
+
 def describe_lost_commits(commits: Sequence[str]) -> list[str]:
     """Returns lines of the plan."""
     lines = [f"commit {commit} will no longer be deployed" for commit in commits[:COMMITS_MAX]]

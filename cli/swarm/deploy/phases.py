@@ -81,6 +81,7 @@ class FilePhases:
         self._reader = reader
         self._promotion = None if args.images_from is None else Promotion(client, args.images_from)
         self._variables: list[SetVariable] = []
+        self._empty_variables: list[str] = []
         self._before_build: dict[str, Deployed] = {}
         self.revision = RevisionBody()
         """What the phases have learned for the history."""
@@ -104,15 +105,14 @@ class FilePhases:
         to store with the deployment."""
         current = self._before_build
         allowed = [*self._args.allow_unset, *(self._reader.unset_names if self._reader is not None else ())]
-        variables, notes = check_variables(
-            self._project, self._config, stack, current, history.variables, allowed, is_stored=history.has_values
+        self._variables, self._empty_variables, notes = check_variables(
+            self._project, self._config, stack, current, history, allowed
         )
-        self._variables = variables
         self._planner.notes += notes
         grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._args.build_arg)
         self._planner.notes += grants.warn_of_new_hosts(self._client, self._info, stack, current)
         self._planner.notes += usedports.check(self._client, stack, current, is_allowed=self._args.allow_used_ports)
-        return variables
+        return self._variables
 
     def build(self, stack: Stack) -> AbstractContextManager[dict[str, str]]:
         """Builds the images. Their private names, which the context manager returns, last as long as its block."""
@@ -201,6 +201,7 @@ class FilePhases:
             has_stored_values=self._reader is not None,
             commit_time=git.commit_time(project.directory) if revision.commit else 0,
             writable_copies=writable_copies,
+            empty_variables=self._empty_variables,
             committed_files=git.identify_files(project.directory, project.compose_files()) if is_clean else {},
         )
         if self._promotion is not None:

@@ -78,7 +78,7 @@ def test_the_end_of_maintenance_fails_if_no_task_accepts_connections(project):
 def test_deploy_reports_mistakes_that_the_file_and_the_host_show(project):
     variables = "    environment: {URL: 'pg://u:${PASSWORD}@db', AGAIN: '${PASSWORD}'}\n    cpu_shares: 2${UNSET}\n"
     project.write({"compose.yaml": SLEEPER + variables, ".env": "PASSWORD=x\n"})
-    assert "cpu_shares: has no effect" in project.deploy("s")
+    assert "cpu_shares: has no effect" in project.deploy("s", "--allow-unset=UNSET")
     assert "cpu_shares" not in project.deploy("s")
 
     for name in ("app", "s_app"):
@@ -86,7 +86,6 @@ def test_deploy_reports_mistakes_that_the_file_and_the_host_show(project):
 
     (project.directory / ".env").unlink()
     printed = project.deploy("s", status=1)
-    assert "these variables are not set, and count as empty: PASSWORD, UNSET" in printed
     assert "PASSWORD came from .env, which is now missing or empty" in printed
     assert "environment.URL: changed" in project.deploy("s", "--dry-run", "--allow-unset=PASSWORD")
     project.environment["PASSWORD"] = ""

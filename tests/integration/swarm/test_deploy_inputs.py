@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 
 import pytest
@@ -50,3 +51,37 @@ def test_an_ignored_override_file_is_merged_only_on_the_manager_or_by_name(api, 
     shop.git("add", "-f", OVERRIDE)
     shop.deploy("shop")
     assert is_merged(api), "a tracked file is the team's"
+
+
+def write_services(shop, **services):
+    idle = {"image": "busybox", "deploy": {"replicas": 0}}
+    document = {"x-unused": "${UNUSED}", "services": {key: idle | entry for key, entry in services.items()}}
+    shop.write({"compose.yaml": json.dumps(document)})
+
+
+def test_a_variable_that_was_never_set_needs_the_flag_once(api, shop):
+    db = {"environment": {"URL": "pg://u:${PASSWORD}@db", "MODE": "${MODE:-}", "NAME": "${EMPTY}"}}
+    write_services(shop, db=db, tool={"profiles": ["tools"], "command": ["${TOOL}"]})
+    shop.write({".env": "EMPTY="})
+    refusal = shop.deploy("shop", "--yes", status=1)
+    assert refusal.strip().endswith("To go on without them, pass --allow-unset=PASSWORD")
+    assert api("GET", "/services/shop_db").status == 404
+    shop.deploy("shop", "--allow-unset=PASSWORD")
+
+    shop.write({".env": ""})
+    write_services(shop, db=db, web=db)
+    shop.deploy("shop")
+    write_services(shop, db=db, web={"environment": {"KEY": "${KEY}"}})
+    assert "KEY is not set" in shop.deploy("shop", status=1)
+    shop.deploy("shop", "db")
+    assert "KEY is not set" in shop.deploy("shop", status=1)
+
+
+def test_a_variable_that_a_stack_without_a_record_has_as_empty_stays_accepted(shop):
+    db = {"environment": {"PASSWORD": "${PASSWORD}"}}
+    write_services(shop, db=db)
+    shop.docker("stack", "deploy", "-c", str(shop.directory / "compose.yaml"), "--resolve-image=never", "shop")
+    write_services(shop, db={"environment": db["environment"] | {"KEY": "${KEY}"}})
+    assert shop.deploy("shop", status=1).strip().endswith("pass --allow-unset=KEY")
+    write_services(shop, db=db)
+    shop.deploy("shop")

@@ -1,17 +1,19 @@
-"""Finds values of running services that an unset variable would empty. Pure.
+"""Compares the places at which a file uses variables that are not set with the running services. Pure.
 
-This is for a stack whose variables are not recorded (`variables.py`): a client or manager before release 0.6.0 has
-made its last deployment. It cannot see a variable that has a default.
+`find_emptied` and `find_dropped` are for a stack whose variables are not recorded (`variables.py`): a client or manager
+before release 0.6.0 has made its last deployment. They cannot see a variable that has a default.
 """
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from api.types.swarm import ServiceSpec
-from cli.swarm.deploy.model import service_name
+from cli.swarm.common.compose import MARKED
+from cli.swarm.deploy.model import Stack, service_name
 from cli.swarm.deploy.swarm import Deployed, Json
 
 _MARK: Final = re.compile(r"unset0variable0(\w+?)0end0")
@@ -20,6 +22,36 @@ _MARK: Final = re.compile(r"unset0variable0(\w+?)0end0")
 def mark(variable: str) -> str:
     """A value by which Compose's output shows where the variable is used."""
     return f"unset0variable0{variable}0end0"
+
+
+def find_harmless(
+    stack: Stack, marked: Iterable[Json], current: Mapping[str, Deployed], *, has_record: bool
+) -> Iterator[str]:
+    """Yields the unset variables that the deployed services do not use, or already have as empty.
+
+    Args:
+        marked: as for `find_emptied`.
+        has_record: the live revision lists its empty variables. Otherwise a running service is trusted with a use that
+            its spec does not show, such as in a build argument.
+    """
+    specs = {service.spec.name: service.spec for service in stack.services}
+
+    def is_live(text: str, name: str, entry: Json) -> bool:
+        if name not in current:
+            return False
+        planned, running = _running_values(specs[name]), _running_values(current[name].spec)
+        uses = [what for what, value in _configured_values(entry).items() if text in (value or "")]
+        return all(planned.get(what) == running.get(what) for what in uses) and bool(uses or not has_record)
+
+    for document in marked:
+        entries = {service_name(stack.name, key): entry for key, entry in document["services"].items()}
+        shared = json.dumps([value for key, value in document.items() if key != "services" and key[:2] != "x-"])
+        for variable in document[MARKED]:
+            text = mark(variable)
+            users = [(name, entry) for name, entry in entries.items() if name in specs and text in json.dumps(entry)]
+            is_new_object = text in shared and (has_record or not current)
+            if not is_new_object and all(is_live(text, name, entry) for name, entry in users):
+                yield variable
 
 
 def find_emptied(

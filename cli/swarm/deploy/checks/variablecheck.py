@@ -1,13 +1,15 @@
-"""Stops a deployment whose missing variables would replace live values. `variables.py` has the rules."""
+"""Stops a deployment whose variables have gone missing, or were never set. `variables.py` has the rules."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Collection, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
-from api.types.stacks import SetVariable
-from cli.swarm.common.compose import Project
+from api.types.stacks import SetVariable, StackHistory
+from cli.swarm.common.compose import MARKED, Project
+from cli.swarm.deploy import origin
 from cli.swarm.deploy.checks import unset, variables
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET, Comparison, Sources
 from cli.swarm.deploy.model import Stack, service_name
@@ -15,23 +17,23 @@ from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, Json
 
 
+class Checked(NamedTuple):
+    variables: list[SetVariable]
+    """This and the next are the records for the new revision."""
+    empty: list[str]
+    notes: list[str]
+
+
 def check_variables(
     project: Project,
     config: Json,
     stack: Stack,
     current: Mapping[str, Deployed],
-    last: list[SetVariable] | None,
+    history: StackHistory,
     allowed: Collection[str],
-    *,
-    is_stored: bool = False,
-) -> tuple[list[SetVariable], list[str]]:
-    """Returns the record for the new revision, and warnings. Raises InvalidArgument.
-
-    Args:
-        last: the record of the last deployment, if it has one.
-        allowed: the variables that the user has unset on purpose.
-        is_stored: the swarm stores the stack's values.
-    """
+) -> Checked:
+    """`allowed`: the variables that the user has unset on purpose. Raises InvalidArgument."""
+    last = history.variables
     deployed = {service.spec.name for service in stack.services}
     selected = {key for key in config["services"] if service_name(stack.name, key) in deployed}
     sources = _read_sources(project, config)
@@ -49,13 +51,29 @@ def check_variables(
         else:
             comparison.refusals += dropped
     refusals = [(name, text) for name, text in comparison.refusals if name not in allowed]
+    reason = ", because running services would lose values" if refusals else ""
+    accepted = origin.find_empty_variables(history)
+    known = {*allowed, *(accepted or ()), *dict(refusals)}
+    doubtful = [name for name in project.list_unset() if name not in known]
+    if doubtful:
+        marked = project.with_marks(unset.mark)
+        harmless = set(unset.find_harmless(stack, marked, current, has_record=accepted is not None))
+        if current and accepted is None:  # a variable without a mark is a number or a port of a running stack
+            harmless |= set(doubtful).difference(*(document[MARKED] for document in marked))
+        refusals += [(name, f"{name} is not set, and has no default") for name in doubtful if name not in harmless]
     if refusals:
         flags = " ".join(dict.fromkeys(f"{ALLOW_UNSET}={name}" for name, _ in refusals))
-        remedy = "Store each variable with shoal env set" if is_stored else "Set each variable, or pass --env-file"
-        advice = f"{remedy}. To go on without them, pass {flags}"
+        remedy = "Set each variable, or pass --env-file"
+        if history.has_values:
+            remedy = "Store each variable with shoal env set"
         texts = dict.fromkeys(text for _, text in refusals)
-        raise refusal(", because running services would lose values", texts, advice)
-    return variables.record(sources, last or [], selected), comparison.notes
+        raise refusal(reason, texts, f"{remedy}. To go on without them, pass {flags}")
+    # One that only a service outside this deployment uses has yet to be accepted.
+    used = {reference.name for reference in sources.references if reference.service in ("", *selected)}
+    empty = {name for name in project.list_unset() if name in used or name in allowed}
+    empty |= {name for name, value in sources.values.items() if not value and name in used}
+    empty |= {name for name in accepted or () if not sources.values.get(name)}
+    return Checked(variables.record(sources, last or [], selected), sorted(empty), comparison.notes)
 
 
 def _read_sources(project: Project, config: Json) -> Sources:

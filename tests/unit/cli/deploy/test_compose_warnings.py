@@ -47,9 +47,9 @@ def test_only_the_other_warnings_are_shown(tmp_path, monkeypatch, capsys):
     project = project_in(tmp_path, monkeypatch)
     project.load_config([])
     project.show_warnings()
-    other, unset = capsys.readouterr().err.splitlines()
+    (other,) = capsys.readouterr().err.splitlines()
     assert other.endswith("something else")
-    assert unset.endswith("count as empty: Swarm")
+    assert project.list_unset() == ["Swarm"]
 
 
 def test_a_build_gets_the_file_without_those_keys_and_otherwise_unchanged(tmp_path, monkeypatch):
