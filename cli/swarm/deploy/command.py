@@ -128,7 +128,10 @@ def _deploy(client: Client, args: argparse.Namespace) -> str:
         with phases.build(stack) as builds:
             changes = phases.plan(stack, history, builds)
             # Applies the plan, and waits for the verdict.
-            return deployment.carry_out(changes, phases.revision, atomic=args.atomic)
+            last_line = deployment.carry_out(changes, phases.revision, atomic=args.atomic)
+    if not args.dry_run:
+        phases.report_other_images()
+    return last_line
 
 
 def _load_local(client: Client, project: Project, args: argparse.Namespace) -> tuple[str, Json | None]:

@@ -23,6 +23,7 @@ from cli.swarm.common.compose import Project, references_in
 from cli.swarm.deploy import origin, selection
 from cli.swarm.deploy.checks import assets, differences, grants, hostnetworks, members, usedports
 from cli.swarm.deploy.checks.exposure import Exposure
+from cli.swarm.deploy.checks.latest import LatestImages
 from cli.swarm.deploy.checks.variablecheck import check_variables
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import (
@@ -82,6 +83,7 @@ class FilePhases:
         self._promotion = None if args.images_from is None else Promotion(client, args.images_from)
         self._variables: list[SetVariable] = []
         self._empty_variables: list[str] = []
+        self._latest: LatestImages | None = None
         self._before_build: dict[str, Deployed] = {}
         self.revision = RevisionBody()
         """What the phases have learned for the history."""
@@ -168,6 +170,11 @@ class FilePhases:
         if self._reader is None:
             self._mention_stored_values(history)
         return changes
+
+    def report_other_images(self) -> None:
+        """After the deployment, because the last lines are those that people read."""
+        for line in self._latest.describe() if self._latest is not None else ():
+            output.print_line(line)
 
     def _list_writable_copies(self, stack: Stack, history: StackHistory, current: Collection[str]) -> list[str]:
         """The copies to which the user has agreed. A file that is copied because git tracks it has no such consent."""
@@ -279,6 +286,7 @@ class FilePhases:
                 service.risks += anonymous.find_abandoned(lookups, service.spec, leaving)
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
+        self._latest = LatestImages(lookups, (service.spec for service in unpinned.services))
         exposure.complete()
         if refusals := [*exposure.refusals, *members.find_refusals(lookups, stack, current)]:
             raise refusal("", refusals)

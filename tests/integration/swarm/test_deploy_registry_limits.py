@@ -96,3 +96,19 @@ def test_images_that_a_limit_on_bursts_refused_are_looked_up_again(api, project,
     registry.fault = limit_first_get
     write_compose(project, [f"{registry.host}/one:1", f"{registry.host}/two:1"])
     assert project.deploy("burst", "--dry-run").count("keep /data") == 2
+
+
+def test_the_last_lines_say_that_the_registry_has_another_latest(api, project, registry):
+    for tag in ("latest", "1"):
+        registry.add_index("moving", tag, image_with_volume(api, "first"))
+    write_compose(project, [f"{registry.host}/moving", f"{registry.host}/moving:1"])
+    assert "--pull" not in project.deploy("tags") + project.deploy("tags")
+    pinned = api.ok("GET", "/services/tags_app0")["Spec"]
+    for tag in ("latest", "1"):
+        registry.add_index("moving", tag, image_with_volume(api, "second"))
+    assert project.shoald("deploy", "tags").stdout.decode().splitlines()[-2:] == [
+        f"tags_app0: the registry has another image for {registry.host}/moving. To get it, deploy with --pull",
+        "tags is deployed",
+    ]
+    assert api.ok("GET", "/services/tags_app0")["Spec"] == pinned
+    assert "another image" not in project.deploy("tags", "--pull") + project.deploy("tags")
