@@ -122,6 +122,13 @@ class ImagePruneReport(Api, kw_only=True):
     space_reclaimed: int = 0
 
 
+class DirectoryDigest(Api, kw_only=True):
+    """`GET /images/{name}/directory-digest`."""
+
+    digest: str = ""
+    """Empty if the directory has no files."""
+
+
 class MissingDirectories(Api, kw_only=True):
     """`GET /images/{name}/missing-directories`."""
 

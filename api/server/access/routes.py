@@ -109,6 +109,7 @@ ADMINS: Final = frozenset(
         "GET /exec/{id}/json",
         "GET /images/search",
         "GET /images/{name:.+}/attestations",
+        "GET /images/{name:.+}/directory-digest",
         "GET /images/{name:.+}/missing-directories",
         "GET /images/{name:.+}/history",  # has build arguments and ENV
         "GET /plugins",

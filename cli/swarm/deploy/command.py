@@ -129,8 +129,7 @@ def _deploy(client: Client, args: argparse.Namespace) -> str:
             changes = phases.plan(stack, history, builds)
             # Applies the plan, and waits for the verdict.
             last_line = deployment.carry_out(changes, phases.revision, atomic=args.atomic)
-    if not args.dry_run:
-        phases.report_other_images()
+    phases.report_other_images()
     return last_line
 
 

@@ -21,7 +21,7 @@ from cli import output
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project, references_in
 from cli.swarm.deploy import origin, selection
-from cli.swarm.deploy.checks import assets, differences, grants, hostnetworks, members, usedports
+from cli.swarm.deploy.checks import assets, differences, grants, hiddenfiles, hostnetworks, members, usedports
 from cli.swarm.deploy.checks.exposure import Exposure
 from cli.swarm.deploy.checks.latest import LatestImages
 from cli.swarm.deploy.checks.variablecheck import check_variables
@@ -284,13 +284,18 @@ class FilePhases:
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
             if before is None:
                 service.risks += anonymous.find_abandoned(lookups, service.spec, leaving)
+            else:
+                self._planner.hidden_files += hiddenfiles.describe_hidden_files(lookups, before.spec, service.spec)
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
-        self._latest = LatestImages(lookups, (service.spec for service in unpinned.services))
+        if not self._args.dry_run:
+            self._latest = LatestImages(lookups, (service.spec for service in unpinned.services))
         exposure.complete()
         if refusals := [*exposure.refusals, *members.find_refusals(lookups, stack, current)]:
             raise refusal("", refusals)
         self._planner.standing_notes += exposure.notes
+        if self._args.dry_run or self._args.yes:  # no question will show them
+            self._planner.notes += [text.removesuffix(".") for text in self._planner.hidden_files]
         self._planner.lost_outbound = exposure.lost_outbound
         stack.nodes, stack.this_node = nodes, self._info.swarm.node_id
         self._planner.notes += _fit_to_nodes(lookups, stack, current, networks)

@@ -50,6 +50,7 @@ def list_losses(
         yield f"This takes away {format_names(files)}, which this clone lacks."
     if files := sorted(set(planner.restricted_files)):
         yield f"This hides {format_names(files)} from programs that run as another user."
+    yield from planner.hidden_files
     if names := planner.lost_outbound:
         yield f"This takes away the outbound access of {format_names(names)}, whose networks are internal."
     for before, after in updates:

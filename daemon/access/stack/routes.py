@@ -355,6 +355,7 @@ RULES: Final[dict[str, Rule]] = {
     "POST /swarm/volumes/locations": leave_to_leader,
     "GET /build/key": _own_image,
     "GET /images/{name:.+}/json": _own_image,
+    "GET /images/{name:.+}/directory-digest": _own_image,
     "GET /images/{name:.+}/missing-directories": _own_image,
     "DELETE /images/{name:.+}": _remove_image,
     "GET /distribution/{name:.+}/json": _ask_registry,

@@ -119,6 +119,7 @@ class Containers:
         self.archive_stat, self.archive_get, self.archive_put = archiver.stat, archiver.get, archiver.put
         static_files = StaticFiles(deps, rootfs)
         self.add_static_files, self.find_missing_directories = static_files.add, static_files.find_missing_directories
+        self.digest_directory = static_files.digest_directory
         self.logs, self.log_lines, self.log_attributes = logs.open, logs.lines, logs.attributes
         self.json_logs = logs.open_json
         attacher = Attacher(deps, logs)

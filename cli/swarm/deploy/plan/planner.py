@@ -60,6 +60,8 @@ class Planner:
         """The private files that the services lose from copied directories."""
         self.restricted_files: list[str] = []
         """The copied files that not every user can read any more."""
+        self.hidden_files: list[str] = []
+        """Sentences about the changed files of builds that anonymous volumes hide."""
         self.lost_safeguards: list[str] = []
         """The protections and backup schedules that a user's rollback removes or loosens, as clauses."""
         self.removed_safeguards: list[str] = []

@@ -1,4 +1,4 @@
-"""The engine's operations for the label `shoal.assets`."""
+"""The engine's operations on the directories of images: for the label `shoal.assets`, and for a deployment's plan."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from base.ids import hex_id
 from worker.engine.containers.assets.copying import add_static_files
 from worker.engine.containers.deps import Deps
-from worker.engine.containers.rootfs import layered
+from worker.engine.containers.rootfs import layered, treedigest
 from worker.engine.containers.rootfs.rootfs import Rootfs
 
 
@@ -40,6 +40,11 @@ class StaticFiles:
             layers = await self._hold_layers(image, stack)
             entries = {path: await self._deps.disk.run(layered.resolve, layers, path) for path in paths}
         return [path for path, entry in entries.items() if entry is None or not entry.is_directory]
+
+    async def digest_directory(self, image: str, path: str) -> str:
+        """As `treedigest.digest_directory`. Raises NotFound."""
+        async with contextlib.AsyncExitStack() as stack:
+            return await self._deps.disk.run(treedigest.digest_directory, await self._hold_layers(image, stack), path)
 
     async def _hold_layers(self, name: str, stack: contextlib.AsyncExitStack) -> list[str]:
         images, holder = self._deps.images, f"static-files-{hex_id()[:12]}"
