@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol, TypeVar
 
 from api.errors import InvalidArgument, NotFound
-from api.types.objects import Node, Service, Task, TaskState
+from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.wire.filters import has_label
 from base.ids import with_prefix
 from manager.spec.specequal import specs_equal
@@ -119,7 +119,7 @@ def list_tasks(view: View, filters: Filters, self_id: str = "") -> list[Task]:
         if state.upper() not in TaskState.__members__:
             raise InvalidArgument(f"Invalid desired-state filter: '{state}'")
     return _apply_filters(
-        view.all(Task),
+        (task for task in view.all(Task) if _is_listed(view, task, is_by_label="label" in filters)),
         filters,
         {
             "id": lambda task, value: task.id.startswith(value),
@@ -133,6 +133,19 @@ def list_tasks(view: View, filters: Filters, self_id: str = "") -> list[Task]:
             "volume": lambda task, value: any(mount.source == value for mount in task.spec.container_spec.mounts),
         },
     )
+
+
+def _is_listed(view: View, task: Task, *, is_by_label: bool) -> bool:
+    """`docker stack rm --detach=false` lists its tasks by label. It counts the lists that show an ended task, and
+    returns when that count equals the list's length. Without ended tasks, it returns exactly when the list is empty.
+
+    Nor does it wait for a node that is down. Other lists keep that task, because it may still write to its data.
+    """
+    if not task.service_id or view.get(Service, task.service_id) is not None:
+        return True
+    node = view.get(Node, task.node_id)
+    is_out_of_reach = node is None or node.status.state is NodeState.DOWN
+    return not task.status.state.terminal and not (is_by_label and is_out_of_reach)
 
 
 def _is_up_to_date(view: View, task: Task) -> bool:

@@ -5,7 +5,6 @@ Invariant: a task that may still run somewhere is never deleted: its node would 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Sequence
 
 from api.types.objects import Cluster, Node, Task, TaskState
@@ -14,9 +13,6 @@ from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 
 DEFAULT_HISTORY = 5
-LINGER_S = 0.25
-"""An ended task stays visible for this time. `docker stack rm --detach=false` counts ended tasks, look by look, and
-would wait for ever for tasks deleted before its count."""
 
 
 def reap(tasks: Sequence[Task], nodes: Mapping[str, Node], history: int) -> list[Task]:
@@ -93,8 +89,6 @@ class Reaper:
                 self._slots.update(
                     _slot_key(change.new) for change in changed if not change.old and change.new.service_id
                 )
-                if self._slots:
-                    await asyncio.sleep(LINGER_S)
 
     async def sweep(self) -> None:
         """Reap every changed slot."""

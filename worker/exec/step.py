@@ -127,7 +127,7 @@ def next_step(task: Task, status: TaskStatus, seen: Observation, now_ns: int, ho
     if status.state.terminal:
         return _step_when_ended(task, seen)
     if task.desired_state > TaskState.RUNNING:
-        return _step_when_stopping(status, seen, now_ns)
+        return _step_when_stopping(task, status, seen, now_ns)
     if hold and is_about_to_start(task, status, seen):
         return Step(action=Action.HOLD) if status.err == hold else Step(status=replace(status, err=hold))
     return _STEPS[max(status.state, TaskState.ASSIGNED)](task, status, seen, now_ns)
@@ -235,9 +235,15 @@ def _step_when_ended(task: Task, seen: Observation) -> Step:
     return Step(action=Action.DONE if seen.phase is Phase.ABSENT else Action.REMOVE)
 
 
-def _step_when_stopping(status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def _step_when_stopping(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+    """A task that is being removed ends only when its container is gone. A client that waits for that end goes on to
+    remove the task's volumes."""
     if seen.phase is Phase.RUNNING:
         return Step(action=Action.STOP)
+    if task.desired_state is TaskState.REMOVE and seen.phase is not Phase.ABSENT:
+        if seen.phase is Phase.EXITED and status.exit_code != seen.exit_code:  # it would go with the container
+            return Step(status=replace(status, exit_code=seen.exit_code))
+        return Step(action=Action.REMOVE)
     return _step_to_state(TaskState.SHUTDOWN, status, seen, now_ns)
 
 
@@ -411,7 +417,7 @@ def _step_to_state(state: TaskState, status: TaskStatus, seen: Observation, now_
             message=_MESSAGES[state],
             container_id=seen.container_id or status.container_id,
             pid=seen.pid,
-            exit_code=seen.exit_code if seen.phase is Phase.EXITED and state.terminal else 0,
+            exit_code=seen.exit_code if seen.phase is Phase.EXITED and state.terminal else status.exit_code,
             ports=list(seen.ports),
             anonymous_volumes=list(seen.anonymous_volumes) or status.anonymous_volumes,
             listens=_is_listening(status, seen),
