@@ -27,7 +27,6 @@ from base.programs import quote_last_line
 from base.supervise import run_alongside
 from base.text import parse_whole_number
 from worker.engine.files import pathcalls
-from worker.engine.files.descriptors import closing_fd
 from worker.engine.reserve.usage import host_memory
 from worker.engine.runtime import bubblewrap
 from worker.volumes import localrepository, programs, sftp, watchdog
@@ -391,11 +390,7 @@ class Restic:
             descriptors: list[int] = []
             ssh_errors: list[str] = []
             if self._credentials.certificates:
-                path = _CERTIFICATES
-                if sandbox is None:
-                    descriptor = stack.enter_context(closing_fd(bubblewrap.memory_file(self._credentials.certificates)))
-                    path = f"/proc/{os.getpid()}/fd/{descriptor}"
-                options.append(f"--cacert={path}")
+                options.append(f"--cacert={_CERTIFICATES}")
             if (destination := backups.ssh_destination(self._location)) is not None:
                 sessions = await stack.enter_async_context(sftp.serve_sessions(*destination, self._credentials))
                 options.append(sessions.option)
@@ -420,11 +415,10 @@ class Restic:
                     f"did not respond{quote_last_line(said[-1])}"
                 ) from None
 
-    async def _choose_sandbox(self, words: Sequence[str], directory: Path | None) -> bubblewrap.Sandbox | None:
+    async def _choose_sandbox(self, words: Sequence[str], directory: Path | None) -> bubblewrap.Sandbox:
         """Others can write to a repository, so it must not be able to make restic touch the rest of the host.
 
-        Directories keep their paths, because restic records them in snapshots and names them in errors. Returns
-        None on a host where restic cannot run in a sandbox.
+        Directories keep their paths, because restic records them in snapshots and names them in errors.
         """
         readable = dict(CODE)  # for sftpcommand.py
         writable = {str(self._cache): self._cache}
@@ -441,8 +435,6 @@ class Restic:
             # for live.
             shares_processes=True,
         )
-        if not await bubblewrap.can_confine(programs.require("restic"), sandbox):
-            return None
         if not self._location.startswith("/"):
             return sandbox
         find_parts = functools.partial(localrepository.find_parts, self._location)

@@ -149,7 +149,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *host.diagnose(looking.result(), running=about is not None),
         *await asyncio.to_thread(updates.check, process, config.exec_root),
         *([await _self_test(client)] if about is not None else ()),
-        *(await _check_sandbox() if in_swarm and os.geteuid() == 0 else ()),
+        *(await _check_sandbox() if os.geteuid() == 0 else ()),
         *firewall.diagnose(
             base_chains, running=about is not None, wanted=reached, has_tunnel=bool(tunnel), not_yet=not_yet
         ),
@@ -180,15 +180,15 @@ async def _self_test(client: swarmfacts.DaemonClient) -> Finding:
 
 
 async def _check_sandbox() -> list[Finding]:
-    """Nothing without bubblewrap: only services with labels for volumes need it, and their problems name it."""
+    what = "git cannot fetch a build's context, and volumes cannot be moved or backed up"
     if shutil.which("bwrap") is None:
-        return []
+        return [warning("sandbox", f"{what}, because bubblewrap is not installed", "apt install bubblewrap")]
     try:
         await sandbox.try_once()
     except (ShoalError, OSError) as error:
-        what = f"volumes cannot be moved or backed up, because their sandbox fails: {error}"
-        return [warning("volumes", what, "look for denials of AppArmor or seccomp in the kernel's log (dmesg)")]
-    return [ok("volumes", "the sandbox for copies and backups works")]
+        hint = "look for denials of AppArmor or seccomp in the kernel's log (dmesg)"
+        return [warning("sandbox", f"{what}, because their sandbox fails: {error}", hint)]
+    return [ok("sandbox", "the sandbox for git, copies and backups works")]
 
 
 async def _check_labels(client: swarmfacts.DaemonClient) -> list[Finding]:

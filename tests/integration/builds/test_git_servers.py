@@ -88,8 +88,9 @@ def test_a_host_on_which_bubblewrap_cannot_run(served, tmp_path):
     (tmp_path / "bwrap").write_text("#!/bin/sh\necho 'bwrap: pivot_root: Invalid argument' >&2; exit 1\n")
     (tmp_path / "bwrap").chmod(0o755)
     with running(before=f"PATH={tmp_path}:$PATH; ") as api, serving_git(api, served):
-        assert build_file(api, "git://localhost/app.git") == "from the server"
-        assert "pivot_root: Invalid argument" in api.path.with_name("log").read_text()
+        response = api("POST", "/build", remote="git://localhost/app.git")
+        assert b"pivot_root: Invalid argument" in response.body
+        assert b"Successfully built" not in response.body
 
 
 def test_https_with_an_authority_that_the_host_trusts(api, served, tmp_path):

@@ -112,8 +112,8 @@ def test_a_host_on_which_bubblewrap_cannot_run(tmp_path):
     (tmp_path / "bwrap").chmod(0o755)
     with running(before=f"PATH={tmp_path}:$PATH; ") as api:
         listed = volume(api, "backups", "--repository", repository, "--credentials", credentials)
-        assert listed.returncode == 0, listed.stderr
-        assert "pivot_root: Invalid argument" in api.path.with_name("log").read_text()
+        assert listed.returncode == 1
+        assert "pivot_root: Invalid argument" in listed.stderr
 
 
 @pytest.fixture(scope="module")

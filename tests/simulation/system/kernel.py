@@ -162,7 +162,7 @@ def _programs(world):
     with contextlib.suppress(ImportError):  # release 0.3.1, against which the checkers are tried, has no sandbox
         from worker.engine.runtime import bubblewrap
 
-        bubblewrap.can_confine = programs.can_confine
+        bubblewrap.can_confine = programs.can_confine  # only releases up to 0.9.0 ask
     worker.volumes.programs.output = partial(programs.output, world.repository)
     worker.volumes.rsync.send, worker.volumes.rsync.receive = programs.rsync_send, programs.rsync_receive
     _replace_everywhere(indexes.Index, programs.Index)

@@ -36,7 +36,6 @@ from manager.store.tables import TABLE_OF
 from manager.store.view import View
 from manager.volumes import backups
 from tests.unit.manager import make
-from worker.engine.runtime import bubblewrap
 from worker.volumes import programs
 from worker.volumes.restic import Damaged, Restic
 
@@ -417,11 +416,7 @@ async def test_a_file_that_cannot_be_downloaded_is_no_damage(reason, error, tmp_
     async def output(*words, **options):
         return 1, b"", f"{reason}\nFatal: repository contains errors"
 
-    async def cannot_confine(program, sandbox):
-        return False
-
     monkeypatch.setattr(programs, "require", lambda name: name)
-    monkeypatch.setattr(bubblewrap, "can_confine", cannot_confine)
     monkeypatch.setattr(programs, "output", output)
     with pytest.raises(Upstream) as caught:
         await Restic(Repository(location="/backups", credentials=SETTINGS.credentials), tmp_path).check((1, 4))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import sys
@@ -60,23 +59,3 @@ async def test_a_linked_certificate_is_in_the_sandbox_without_the_key_beside_it(
     async with bubblewrap.sandbox_command(program, [], bubblewrap.Sandbox(has_network=True)) as command:
         listing = subprocess.check_output(command.argv, pass_fds=command.descriptors, text=True)
     assert listing == "root.crt\n"
-
-
-async def test_only_a_failure_before_the_first_success_lifts_the_sandbox(tmp_path, monkeypatch, caplog):
-    program = write_script(tmp_path / "bin/program", "")
-    sandbox = bubblewrap.Sandbox(writable={"/missing": tmp_path / "missing"})
-    monkeypatch.setenv("PATH", f"{tmp_path}/fake:{os.environ['PATH']}")
-    refusing = "echo 'bwrap: Creating new namespace failed' >&2; exit 1"
-
-    write_script(tmp_path / "fake/bwrap", "kill -KILL $$")
-    assert await bubblewrap.can_confine(program, sandbox)
-
-    write_script(tmp_path / "fake/bwrap", refusing)
-    assert not await bubblewrap.can_confine(program, sandbox)
-    assert "Creating new namespace failed" in caplog.text
-
-    (tmp_path / "fake/bwrap").unlink()
-    assert await bubblewrap.can_confine(program, sandbox)
-
-    write_script(tmp_path / "fake/bwrap", refusing)
-    assert await bubblewrap.can_confine(program, sandbox)

@@ -133,8 +133,8 @@ async def _run_git(git: str, directory: Path, *args: str, more: Mapping[str, str
         **(more or {}),
     }
     sandbox = _make_sandbox(directory, environment.get("SSH_AUTH_SOCK"))
-    if not await bubblewrap.can_confine(git, sandbox):
-        return await _communicate([git, *args], directory, environment)
+    if shutil.which("bwrap") is None:
+        raise NotSupported("git needs its sandbox, but bubblewrap is not installed (apt install bubblewrap)")
     async with bubblewrap.sandbox_command(git, args, sandbox) as command:
         return await _communicate(command.argv, directory, environment, command.descriptors)
 
@@ -156,7 +156,7 @@ def _make_sandbox(directory: Path, agent: str | None) -> bubblewrap.Sandbox:
 
 
 async def _communicate(
-    argv: Sequence[str], directory: Path, environment: Mapping[str, str], descriptors: Sequence[int] = ()
+    argv: Sequence[str], directory: Path, environment: Mapping[str, str], descriptors: Sequence[int]
 ) -> str:
     process = await asyncio.create_subprocess_exec(
         *argv,

@@ -9,13 +9,11 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import errno
-import logging
 import os
-import shutil
 import signal
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -25,8 +23,6 @@ import msgspec
 from api.errors import Internal
 from base import decoding, libc
 from worker.engine.runtime import apparmor, seccomp
-
-log = logging.getLogger(__name__)
 
 KILLED: Final = (-signal.SIGKILL, 128 + signal.SIGKILL)
 """Exit codes. bubblewrap passes its child's signal on as a shell does."""
@@ -47,9 +43,6 @@ _NETWORK_FILES: Final = (
 """What resolves names and verifies servers, on all distributions. The directories of private keys are not in it."""
 _CALLS_ON_OTHER_PROCESSES: Final = frozenset({"ptrace", "process_vm_readv", "process_vm_writev", "pidfd_getfd"})
 _ALLOW, _ERRNO = 0x7FFF0000, 0x00050000  # actions of libseccomp
-
-_working_kinds: set[tuple[str, tuple[str, ...], bool]] = set()
-"""The programs that have started in a sandbox, with its capabilities and whether it had the network."""
 
 
 class Sandbox(msgspec.Struct, frozen=True):
@@ -85,53 +78,6 @@ class Command(NamedTuple):
 
 class _Info(msgspec.Struct, rename="kebab"):
     child_pid: int
-
-
-async def can_confine(program: str, sandbox: Sandbox) -> bool:
-    """Whether git or restic, given by its path, starts in a sandbox of this kind. If not, the caller runs it without
-    one: bubblewrap is optional, and a host may deny it its namespaces.
-
-    The trial has none of the sandbox's files, so no repository can make it fail. A success is final.
-    """
-    kind = (os.path.realpath(program), tuple(sandbox.capabilities), sandbox.has_network)
-    if kind in _working_kinds:
-        return True
-    if shutil.which("bwrap") is None:
-        log.warning("bubblewrap is not installed, so a program runs without a sandbox program=%s", program)
-        return False
-    empty = msgspec.structs.replace(sandbox, readable={}, writable={}, files={}, host_files=())
-    try:
-        code, errors = await _print_version(program, empty)
-    except (Internal, OSError) as error:
-        code, errors = 1, str(error)
-    if code == 0:
-        _working_kinds.add(kind)
-    # A lack of memory, which a container can cause, says nothing about the sandbox.
-    if code == 0 or code in KILLED:
-        return True
-    log.warning("bubblewrap fails, so a program runs without a sandbox program=%s error=%r", program, errors.strip())
-    return False
-
-
-async def _print_version(program: str, sandbox: Sandbox) -> tuple[int, str]:
-    """Return the exit code and the standard error."""
-    async with sandbox_command(program, ["version"], sandbox) as trial:
-        process = await asyncio.create_subprocess_exec(
-            *trial.argv,
-            pass_fds=trial.descriptors,
-            cwd="/",
-            env={"PATH": os.environ.get("PATH", os.defpath)},
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.DEVNULL,
-            stderr=asyncio.subprocess.PIPE,
-        )
-        try:
-            _, errors = await process.communicate()
-        finally:
-            with suppress(ProcessLookupError):
-                process.kill()
-            code = await process.wait()
-    return code, errors.decode(errors="replace")
 
 
 @asynccontextmanager
