@@ -127,7 +127,8 @@ def test_the_leader_rolls_back_the_broken_version_of_a_cancelled_job(site):
 
     (laptop.directory / "compose.yaml").write_text(BEHIND_A_PROXY)
     laptop.run("env", "STATUS=200", "shoal", "deploy", "blog")
-    assert "port 2378/tcp is open in ufw on a" in laptop.shoal("access", "add", "ci", "--stack", "blog", "--yes")
+    added = laptop.shoal("access", "add", "ci", "--stack", "blog", "--yes", "-o", "ci.dockercontext")
+    assert "port 2378/tcp is open in ufw on a" in added
     laptop.run("docker", "context", "import", "prod", "ci.dockercontext")
     job = laptop.command(["env", "STATUS=500", "shoal", "--context", "prod", "deploy", "blog", "--atomic", "--prune"])
     with subprocess.Popen(job, cwd=laptop.directory, env=laptop.environment, stderr=subprocess.PIPE, text=True) as ci:

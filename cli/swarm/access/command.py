@@ -32,7 +32,7 @@ from cli import output
 from cli.consent import confirm
 from cli.output import make_printable
 from cli.parser import Parser
-from cli.swarm.access import context, gitexclude, port
+from cli.swarm.access import context, gitexclude, keyfile, port
 from cli.swarm.common.connection import connect
 
 PATH: Final = "/swarm/access"
@@ -68,7 +68,13 @@ def _build_parser() -> Parser:
     add.set_defaults(dry_run=False)
     add.add_argument("--address", metavar="HOST", help="of a manager, for the client (default: this manager's)")
     add.add_argument("--days", type=int, default=DAYS, help=f"how long it is valid (default {DAYS})")
-    add.add_argument("-o", "--output", type=Path, metavar="FILE", help="a new file (default: NAME.dockercontext)")
+    add.add_argument(
+        "-o",
+        "--output",
+        type=Path,
+        metavar="FILE",
+        help="a new file (default: NAME.dockercontext; from a project, in your home directory)",
+    )
 
     ls = commands.add_parser(
         "ls", help="list the certificates (the default)", description="List the certificates.", examples=[""]
@@ -151,6 +157,7 @@ def _list_clients(client: Client, args: argparse.Namespace) -> str:
 
 def _add_client(client: Client, args: argparse.Namespace) -> str:
     path = _path_of(args.name)
+    target = args.output or keyfile.choose_path(args.name)
     role = READER if args.reader else ADMIN
     stack, grants = "", []
     if args.stack or args.allow:
@@ -160,7 +167,6 @@ def _add_client(client: Client, args: argparse.Namespace) -> str:
         grants = _first_grants(client, stack, args)
     address = make_printable(args.address).strip("[]") if args.address is not None else _own_address(client)
     key_pem, request = context.new_key()
-    target = args.output or Path(f"{args.name}.dockercontext")
     # The file comes first, so that no certificate is issued that cannot be saved.
     with _new_file(target) as file:
         body = ClientBody(role=role, request=request, address=address, days=args.days, stack=stack, grants=grants)

@@ -94,7 +94,7 @@ STEPS = [
     ("http renew", "shop.test", 1, "shop.test"),
     ("http ca", "", 0, "BEGIN CERTIFICATE"),
     ("http logs", "", 0, ""),
-    ("access add", "ci-{way} --stack shop --yes", 0, "ci-{way}.dockercontext"),
+    ("access add", "ci-{way} --stack shop --yes -o ci-{way}.dockercontext", 0, "ci-{way}.dockercontext"),
     ("access allow", "ci-{way} port:8080", 0, "port:8080"),
     ("access deny", "ci-{way} port:8080", 0, "ci-{way}"),
     ("access resume", "ci-{way}", 0, "ci-{way}"),
@@ -149,7 +149,7 @@ def laptop():
         made.url = f"ssh://root@{made.address}{DEFAULT_HOST.removeprefix('unix://')}"
         made.become_ordinary_user()
         made.run("docker", "context", "create", "ssh", f"--docker=host={made.url}")
-        made.shoal("--context=ssh", "access", "add", "ann", f"--address={made.address}")
+        made.shoal("--context=ssh", "access", "add", "ann", f"--address={made.address}", "-oann.dockercontext")
         made.run("docker", "context", "import", "certificate", "ann.dockercontext")
         yield made
 
