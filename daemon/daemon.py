@@ -78,6 +78,7 @@ from daemon.features.history.service import SwarmHistory
 from daemon.features.history.store import HistoryStore
 from daemon.features.hostchecks.loop import HostChecks
 from daemon.features.logsearch import SwarmLogSearch
+from daemon.features.revocations import SwarmRevocations
 from daemon.features.volumes.loader import SwarmVolumes
 from daemon.gc import GarbageCollection
 from daemon.listeners import (
@@ -178,6 +179,7 @@ class Daemon:
                 (swarm_history.run, "history", OnFailure.RESTART),
                 (self._audit.serve, "audit", OnFailure.RESTART),
                 (self._access_port.run, "access-port", OnFailure.RESTART),
+                (SwarmRevocations(self._engine.containers.execs).run, "revocations", OnFailure.RESTART),
                 (host_checks.run, "host-checks", OnFailure.RESTART),
                 (partial(takeovers.run, self._takeover_program.run), "takeovers", OnFailure.RESTART),
                 (site_backup.run, "site-backup", OnFailure.RESTART),

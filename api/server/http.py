@@ -21,6 +21,7 @@ from api.server.errormap import words_of
 from api.server.hijack import RawStream
 from api.server.requestkeys import BODY, HEADERS, HIJACKED, IDENTITY, LINGER_S, REDACT, STREAMING, VERSION, WHOLE
 from api.types import lenient
+from api.types.access import CERTIFICATE_HEADER
 from api.types.auth import AuthConfig, decode_auth
 from api.types.since import FIRST, Version
 from api.wire import filters as wire_filters
@@ -177,6 +178,14 @@ def query_filters(request: web.Request, allowed: Collection[str] | None = None) 
 def version_of(request: web.Request) -> Version:
     """The API version of this request."""
     return request[VERSION] or versions.NEWEST
+
+
+def certificate_of(request: web.Request) -> str:
+    """The fingerprint of the certificate whose revocation ends what the request starts; empty if there is none. The
+    connection counts before the header of a manager, so that a client cannot name another one."""
+    own = request[IDENTITY].certificate if IDENTITY in request else ""
+    named = request.headers.get(CERTIFICATE_HEADER, "")
+    return own or (named if named.isascii() and named.isalnum() else "")
 
 
 def is_admin(request: web.Request) -> bool:

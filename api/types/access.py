@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 from typing import Final
 
 from api.types.base import Api, Record
@@ -26,6 +28,11 @@ ROLE_HEADER: Final = "X-Shoal-Role"
 """The role of the client for whom a request is sent. It can only lower the sender's own role."""
 CLIENT_HEADER: Final = "X-Shoal-Client"
 """In a forwarded request: the percent-encoded name of that client."""
+CERTIFICATE_HEADER: Final = "X-Shoal-Certificate"
+"""In a forwarded request: the `fingerprint` of the client's certificate, if `shoal access` has issued it."""
+CERTIFICATE_LABEL: Final = "com.docker.stack.certificate"
+"""The same, on the service of a `shoal run`."""
+REVOCATIONS_SERVICE: Final = "revocations"
 NO_LEADER: Final = (
     "this manager has no contact with a leader, or its disk is too slow, so it cannot check the client certificate. "
     "Use another manager, or this host's own socket"
@@ -70,6 +77,21 @@ class ApiClient(Record, frozen=True, kw_only=True):
     field is 0 meanwhile, so earlier releases refuse the certificate too."""
     includes_prefix: bool = False
     """As in `Scope`. Certificates from before release 0.7.0 lack it, so that an upgrade gives them no further stack."""
+
+    @property
+    def fingerprint(self) -> str:
+        return fingerprint(base64.b64decode(self.certificate_pem.split(b"-----")[2]))
+
+
+def fingerprint(der: bytes) -> str:
+    """Identifies a certificate. Its name does not, because a later one may get it."""
+    return hashlib.sha256(der).hexdigest()
+
+
+class Revocations(Record, frozen=True, kw_only=True):
+    """From a manager to a node, which returns it once it has ended the execs of these certificates."""
+
+    fingerprints: list[str] = []
 
 
 class ClientBody(Api, kw_only=True):

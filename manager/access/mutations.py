@@ -14,6 +14,7 @@ from api.errors import Conflict, InvalidArgument, NotFound
 from api.rules.grants import Scope, check_grant, check_stacks
 from api.types.access import (
     ADMIN,
+    CERTIFICATE_LABEL,
     READER,
     READER_UNIT,
     STACK,
@@ -23,7 +24,8 @@ from api.types.access import (
     ClientBody,
     IssuedCertificate,
 )
-from api.types.objects import Meta
+from api.types.objects import Meta, Service
+from api.types.stacks import ONE_OFF_LABEL
 from ca.certificates import DAY_NS, create_client_root, issue_for_client
 from manager import operations as ops
 from manager.controlapi.ports import check_access_port
@@ -150,4 +152,9 @@ def _revoke_certificate(operation: ops.RevokeClient, batch: Batch) -> None:
     if len(batch.view.all(ApiClient)) == 1:
         for authority in batch.view.all(ClientAuthority):
             batch.delete(authority)
+    # No deployment replaces the service of a `shoal run`, so it would keep its access to the stack's data.
+    for service in batch.view.all(Service):
+        labels = service.spec.labels
+        if ONE_OFF_LABEL in labels and labels.get(CERTIFICATE_LABEL) == client.fingerprint:
+            batch.delete(service)
     batch.delete(client)

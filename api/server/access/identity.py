@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
 from api.server.tls import HAS_SCOPES, REFUSAL
+from api.types.access import fingerprint
 from base.unprivileged import User
 
 ROLE_PREFIX: Final = "shoal:"
@@ -46,6 +47,8 @@ class Identity(NamedTuple):
     """Why its role is `NONE`."""
     doubtful_subject: str = ""
     """Of an administrator's certificate that may have been meant for a reader."""
+    certificate: str = ""
+    """The fingerprint of one that `shoal access` has issued."""
 
     @property
     def names_users(self) -> bool:
@@ -74,7 +77,10 @@ def identify(transport: asyncio.BaseTransport, role: Role) -> Identity:
     if refusal := transport.get_extra_info(REFUSAL, str)():
         return Identity(names[0], "tls", Role.NONE, address, refusal=refusal)
     doubtful = _nearly_reader(certificate) if role is Role.ADMIN else ""
-    return Identity(names[0], "tls", role, address, doubtful_subject=doubtful)
+    issued = ""
+    if transport.get_extra_info(HAS_SCOPES):
+        issued = fingerprint(transport.get_extra_info("ssl_object").getpeercert(binary_form=True))
+    return Identity(names[0], "tls", role, address, doubtful_subject=doubtful, certificate=issued)
 
 
 def _nearly_reader(certificate: dict[str, Any]) -> str:

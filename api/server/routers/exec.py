@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from api.server.http import Route, empty_response, hijack, read_json, reply, version_of
+from api.server.http import Route, certificate_of, empty_response, hijack, read_json, reply, version_of
 from api.server.queries import parse_terminal_size
 from api.types.exec import ExecBody, ExecStartBody
 
@@ -19,7 +19,8 @@ def routes(backend: Execs) -> list[Route]:
 
     async def create(request: web.Request) -> web.StreamResponse:
         body = await read_json(request, ExecBody)
-        return reply(request, await backend.create(request.match_info["name"], body), status=201)
+        created = await backend.create(request.match_info["name"], body, certificate=certificate_of(request))
+        return reply(request, created, status=201)
 
     async def start(request: web.Request) -> web.StreamResponse:
         body = await read_json(request, ExecStartBody, optional=True)

@@ -19,6 +19,7 @@ from api.server.convert.swarm import service_view
 from api.server.http import (
     Route,
     body_of,
+    certificate_of,
     empty_response,
     is_first,
     query_filters,
@@ -29,9 +30,11 @@ from api.server.http import (
     version_of,
 )
 from api.server.queries import parse_boolean, required_version
+from api.types.access import CERTIFICATE_LABEL
 from api.types.auth import decode_auth
 from api.types.mountsharing import start_first_warning
 from api.types.objects import Service
+from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import ServiceCreated, ServiceUpdated
 
@@ -115,6 +118,8 @@ def routes(backend: ClusterBackend, networks: ServiceNetworks, images: ImagePinn
         control = backend.control()
         spec, auth = await read_json(request, ServiceSpec), _read_registry_auth(request)
         spec = await networks.with_swarm_targets(spec, control)
+        if ONE_OFF_LABEL in spec.labels and (certificate := certificate_of(request)):
+            spec = msgspec.structs.replace(spec, labels=spec.labels | {CERTIFICATE_LABEL: certificate})
         notes_of(request).specs = ServiceSpec(name=spec.name), spec
         spec, warnings = await images.pin(spec, None, auth, local=query_flag(request, "localImage"))
         service_id = await control.create_service(spec, auth, command=_command_id_of(request))

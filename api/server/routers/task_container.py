@@ -20,8 +20,9 @@ from aiohttp import web
 from api.errors import InvalidArgument, ShoalError, Unavailable
 from api.server.backends import ClusterBackend
 from api.server.hijack import RawStream
-from api.server.http import Route, body_of, hijack, reply, version_of
+from api.server.http import Route, body_of, certificate_of, hijack, reply, version_of
 from api.server.requestkeys import HEADERS, STREAMING, WHOLE
+from api.types.access import CERTIFICATE_HEADER
 from api.types.tunnel import TunnelStream
 from api.wire import versions
 
@@ -131,8 +132,10 @@ async def _forward_request(request: web.Request, tunnel: TunnelStream, path: str
         body = await body_of(request)
     query = request.rel_url.raw_query_string
     target = f"/v{versions.format_version(version_of(request))}/{path}" + (f"?{query}" if query else "")
-    kind = f"Content-Type: {JSON}\r\n" if body else ""
-    head = f"{request.method} {target} HTTP/1.0\r\nHost: shoald\r\n{kind}Content-Length: {len(body)}\r\n\r\n"
+    headers = f"Content-Type: {JSON}\r\n" if body else ""
+    if certificate := certificate_of(request):
+        headers += f"{CERTIFICATE_HEADER}: {certificate}\r\n"
+    head = f"{request.method} {target} HTTP/1.0\r\nHost: shoald\r\n{headers}Content-Length: {len(body)}\r\n\r\n"
     await tunnel.write(head.encode() + body)
     response = b""
     while b"\r\n\r\n" not in response:

@@ -25,8 +25,6 @@ from api.types.access import (
     IssuedCertificate,
     StackNeeds,
 )
-from api.types.stacks import ONE_OFF_LABEL
-from api.types.swarm_views import SpecView
 from api.types.system import SystemInfo
 from cli import output
 from cli.consent import confirm
@@ -83,8 +81,8 @@ def _build_parser() -> Parser:
 
     revoke = commands.add_parser(
         "revoke",
-        help="revoke a certificate, and end its connections",
-        description="Revoke a certificate on all managers, and end its connections.",
+        help="revoke a certificate, and end its connections and commands",
+        description="Revoke a certificate on all managers, and end its connections, its execs and its tasks of shoal run.",
         examples=["ann"],
     )
     revoke.add_argument("name", help="as given to add")
@@ -274,8 +272,6 @@ def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
     path = _path_of(args.name)
     views = decode(client.request("GET", PATH), list[ClientView])
     roles = {view.name: view.role for view in views}
-    # Beforehand, because a client may revoke its own certificate.
-    one_offs = client.get("/services", list[SpecView], filters={"label": [ONE_OFF_LABEL]})
     client.request("DELETE", path)
     if roles.get(args.name) == ADMIN:
         output.note(
@@ -284,9 +280,4 @@ def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
         )
         if later := list_issued_since(views, args.name):
             output.warn(f"{args.name} may have issued these certificates, which stay valid: {', '.join(later)}")
-    if roles.get(args.name) != READER:
-        output.note(f"the services and processes that {args.name} has started keep running")
-        # No deployment replaces these, so they keep the old secrets after a rotation.
-        if names := sorted(service.spec["Name"] for service in one_offs):
-            output.note(f"shoal run has started these, and docker service rm ends them: {', '.join(names)}")
     return f"the certificate of {args.name} is revoked"

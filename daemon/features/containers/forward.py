@@ -12,10 +12,10 @@ from aiohttp import web
 from api.client.exchange import Exchange
 from api.errors import Forbidden, ShoalError, Unavailable
 from api.server.hijack import RawStream
-from api.server.http import MULTIPLEXED, Route, hijack, is_admin, read_cached_body
+from api.server.http import MULTIPLEXED, Route, certificate_of, hijack, is_admin, read_cached_body
 from api.server.requestkeys import HEADERS, IDENTITY, STREAMING
 from api.server.routers.container import PATH_STAT
-from api.types.access import CLIENT_HEADER, ROLE_HEADER
+from api.types.access import CERTIFICATE_HEADER, CLIENT_HEADER, ROLE_HEADER
 from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE
 from base.supervise import run_alongside
@@ -35,6 +35,8 @@ async def forward(request: web.Request, route: Route, nodes: Nodes, node: Node) 
     # The content type goes along unchanged: the node refuses a body that authorization plugins could not see.
     headers = {name: request.headers[name] for name in ("Content-Type",) if name in request.headers}
     headers |= role_headers(request)
+    if certificate := certificate_of(request):
+        headers[CERTIFICATE_HEADER] = certificate
     if endpoint in HIJACKING:
         headers |= {"Connection": "Upgrade", "Upgrade": "tcp"}
     body = None if endpoint == UPLOAD else await read_cached_body(request)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 
@@ -100,12 +101,38 @@ def test_a_developer_works_in_the_stack_until_the_grant_is_removed(team):
         ann.command("access", "allow", "bob", "exec")
         with start(bob, "exec", "web", "--", "sh", "-c", "echo open; sleep 1d") as session:
             assert session.stdout.readline() == b"open\n"
-            output = ann.command("access", *revocation)
-            assert session.wait(DEADLINE_S) == 125
-    assert name in output, "a revocation lists the detached commands"
+            ann.command("access", *revocation)
+            assert session.wait(DEADLINE_S) in (125, 137)
 
     entries = list(map(json.loads, ann.command("audit", "--user", "bob", "--json").splitlines()))
     allowed = {entry["Action"] for entry in entries if entry["Result"] == "ok"}
     assert {"task.exec", "task.start-exec", "task.attach", "task.forward", "service.create"} <= allowed
     assert {"stack.read-timeline", "stack.read-access-log", "stack.read-run-output"} <= allowed
     assert any(entry["Action"] == "task.exec" and entry["Result"] == "denied" for entry in entries)
+
+
+def test_a_revocation_ends_the_commands_of_that_certificate_and_no_others(team):
+    ann, bob = team
+    ann.command("access", "allow", "bob", "exec")
+    ann.command("restart", "web")
+
+    def start_commands(user, seconds):
+        user.command("exec", "-T", "web", "--", "sh", "-c", f"sleep {seconds}1 >/dev/null 2>&1 &")
+        session = start(user, "exec", "web", "--", "sh", "-c", f"setsid sleep {seconds}2 & echo; sleep {seconds}3")
+        session.stdout.readline()
+        return session, user.shoald("run", "-d", "web", "--", "sleep", "1d").stdout.decode().strip()
+
+    def sleepers():
+        return set(re.findall(r"\d sleep (\d+)$", ann.command("exec", "-T", "web", "--", "ps"), re.MULTILINE))
+
+    (own, own_run), (revoked, revoked_run) = start_commands(ann, 100), start_commands(bob, 200)
+    with own, revoked:
+        try:
+            until(lambda: len(sleepers()) == 6, what="all commands")
+            ann.command("access", "revoke", "bob")
+            until(lambda: sleepers() == {"1001", "1002", "1003"}, what="the end of the revoked commands")
+            services = ann.docker("service", "ls")
+            assert (own_run in services, revoked_run in services) == (True, False)
+        finally:
+            own.kill()
+            revoked.kill()

@@ -28,6 +28,8 @@ class ExecRecord(Record, frozen=True, kw_only=True):
     exit_code: int | None = None
     """None until the exec has ended."""
     pid: int = 0
+    certificate: str = ""
+    """The fingerprint of its client's, if `shoal access` has issued that."""
 
 
 class ExecRecords:

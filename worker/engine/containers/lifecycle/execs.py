@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -16,7 +17,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError
+from api.errors import Conflict, Forbidden, Internal, InvalidArgument, NotFound, ShoalError
 from api.types.exec import ExecBody, ExecInspect, ExecResponse, ProcessConfig
 from base.ids import hex_id, with_prefix
 from base.supervise import OnFailure
@@ -24,7 +25,7 @@ from worker.engine.containers.config.config import as_list, check_console_size, 
 from worker.engine.containers.config.detach import parse_keys
 from worker.engine.containers.config.security import apparmor_profile, check_security
 from worker.engine.containers.deps import Deps
-from worker.engine.containers.lifecycle import namespaces, secretenv
+from worker.engine.containers.lifecycle import execkill, namespaces, secretenv
 from worker.engine.containers.lifecycle.execfiles import ExecRecord, ExecRecords
 from worker.engine.containers.lifecycle.oci import chosen_capabilities, process_env
 from worker.engine.containers.lifecycle.start import exit_code_of
@@ -63,6 +64,7 @@ class Exec(msgspec.Struct):
     """Set when the launch is over, with or without a process."""
     exit_code: int | None = None
     pid: int = 0
+    certificate: str = ""
 
     def record(self) -> ExecRecord:
         return ExecRecord(
@@ -73,6 +75,7 @@ class Exec(msgspec.Struct):
             started=self.started,
             exit_code=self.exit_code,
             pid=self.pid,
+            certificate=self.certificate,
         )
 
 
@@ -136,6 +139,8 @@ class Execs:
         self._deps = deps
         self._records = ExecRecords(deps.layout.execs)
         self._execs: dict[str, Exec] = {}
+        self._revoked: set[str] = set()
+        """Certificates. Another manager may accept one for some seconds more."""
 
     async def restore(self) -> None:
         """After a restart of the daemon, before ended containers are swept: watch running execs again, and read the
@@ -147,7 +152,7 @@ class Execs:
                 orphans.append(record.id)
                 continue
             item = Exec(record.id, container, record.body, record.command, record.started)
-            item.exit_code, item.pid = record.exit_code, record.pid
+            item.exit_code, item.pid, item.certificate = record.exit_code, record.pid, record.certificate
             self._execs[item.id] = item
             if item.exit_code is None:
                 container.execs.add(item.id)
@@ -179,7 +184,7 @@ class Execs:
         except OSError as error:
             raise Internal(f"exec {item.id}: {error}") from error
 
-    async def create(self, ref: str, body: ExecBody) -> ExecResponse:
+    async def create(self, ref: str, body: ExecBody, *, certificate: str = "") -> ExecResponse:
         """Prepare an exec; nothing runs yet.
 
         Raises Conflict if the container does not run or is paused, InvalidArgument for a user whom it does not know.
@@ -194,7 +199,7 @@ class Execs:
         check_console_size(body.console_size)
         if body.user:  # an unknown user is an error of the request, not of the command
             await self._resolve_identity(container, body.user)
-        item = Exec(hex_id(), container, body, command)
+        item = Exec(hex_id(), container, body, command, certificate=certificate)
         await self._save(item)
         self._execs[item.id] = item
         container.execs.add(item.id)
@@ -256,6 +261,8 @@ class Execs:
         io = ProcessIO(tty=body.tty, stdin=attached and body.attach_stdin, stdin_once=True, detached=not attached)
         io = replace(io, keep_exit=True, owner=self._deps.remap_of(item.container.record).ids.root)
         try:
+            if item.certificate in self._revoked:
+                raise Forbidden("the client certificate has been revoked")
             settings = await self._process_settings(item)
             await self._save(item)
             self.publish(
@@ -287,6 +294,17 @@ class Execs:
             partial(self._watch_for_exit, item, running), name=f"exec {item.id[:12]}", on_failure=OnFailure.RESTART
         )
         return stream
+
+    async def revoke(self, certificates: Collection[str]) -> None:
+        """Kill the processes of these certificates' execs, also those that an ended exec has left behind."""
+        self._revoked.update(filter(None, certificates))
+        for item in [item for item in self._execs.values() if item.certificate in self._revoked]:
+            if item.running and item.process is None:
+                await item.launched.wait()
+            if item.pid:
+                with suppress(NotFound, FileNotFoundError):  # its container has ended
+                    list_pids = partial(self._deps.runtime.pids, item.container.id)
+                    await execkill.kill_session(item.pid, list_pids, has_ended=not item.running)
 
     async def _record_launch_failure(self, item: Exec, error: ShoalError) -> None:
         """Clients take a missing exit code for success."""
