@@ -10,6 +10,7 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from api.errors import ShoalError
 from api.types.access import REVOCATIONS_SERVICE, ApiClient, Revocations
 from api.types.objects import Node
 from base.supervise import run_alongside
@@ -17,6 +18,7 @@ from daemon.features.nodeservice import NodeService, ask_all
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
+    from manager.store.store import Store
     from worker.engine.containers.lifecycle.execs import Execs
     from worker.peers.stream import PeerStream
 
@@ -39,9 +41,11 @@ class SwarmRevocations:
         try:
             async with run_alongside(self._service.serve(member, {REVOCATIONS_SERVICE: self._handle})):
                 while True:
-                    async with run_alongside(self._follow_clients(member)):
+                    async with asyncio.TaskGroup() as group:
+                        following = group.create_task(self._follow_clients(member))
                         await changed.wait()
                         changed.clear()
+                        following.cancel()
         finally:
             member.manager_watchers.discard(changed)
 
@@ -51,9 +55,11 @@ class SwarmRevocations:
         await stream.send(revocations)
 
     async def _follow_clients(self, member: SwarmMember) -> None:
-        if member.manager is None:
-            return
-        store = member.manager.store
+        if member.manager is not None:
+            with suppress(ShoalError):  # the manager has stopped, and the next one is followed again
+                await self._follow_store(member.manager.store)
+
+    async def _follow_store(self, store: Store) -> None:
         known: set[str] = set()
         async with store.watch(["api_clients"]) as watch:
             while True:

@@ -82,7 +82,7 @@ def _build_parser() -> Parser:
     revoke = commands.add_parser(
         "revoke",
         help="revoke a certificate, and end its connections and commands",
-        description="Revoke a certificate on all managers, and end its connections, its execs and its tasks of shoal run.",
+        description="Revoke a certificate on all managers, and end its connections, execs and shoal run tasks.",
         examples=["ann"],
     )
     revoke.add_argument("name", help="as given to add")
