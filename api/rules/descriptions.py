@@ -117,6 +117,7 @@ _VOLUMES: Final = (
     "the snapshot has no files, so no older one was removed|old snapshots are removed with a later backup",
     "waiting for shoal site restore to bring back its data|a rehearsal runs no schedules",
     "a rehearsal does not write to volumes on shared storage|another swarm has taken the site over",
+    "a rehearsal cannot block outbound traffic on the host's network",
     "a rehearsal orders no certificates|the site has no backup|shoal site set turns it on",
     "the site's repository is missing|the site's repository is not the repository of the earlier backups",
     "the backup did not finish in {n} s|the key does not open the backup's state",

@@ -110,6 +110,9 @@ class SiteRestore(Record, frozen=True, kw_only=True):
     """By the ID of a snapshot, the volumes that were restored from it for the released services."""
     rehearsal: bool = True
     """The old swarm may still run. Every restore begins as a rehearsal, and only a user ends that."""
+    isolated: list[str] = []
+    """The IDs of the services whose tasks get no outbound traffic and no writable path of their host, until they are
+    deployed here or the swarm takes over."""
 
 
 # --- the API ----------------------------------------------------------------------------------------------------------
@@ -203,6 +206,8 @@ class SiteRestoreBody(SiteSource, kw_only=True):
     nodes: dict[str, str] = {}
     """By the name or ID of an old node, the node that takes its place."""
     allow_empty_volumes: bool = False
+    takes_over: bool = False
+    """A take-over follows, so the tasks are not isolated until then."""
     dry_run: bool = False
 
 

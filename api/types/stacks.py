@@ -271,5 +271,7 @@ class StackHistory(Api, kw_only=True):
     """The swarm stores the stack's values."""
     builds: dict[str, dict[str, str]] = {}
     """The `StackRevision.builds` of all revisions. Only on request."""
+    isolated: list[str] = []
+    """In a rehearsal: the services whose tasks a deployment has to replace, to give them outbound traffic."""
     others_with_values: list[str] = []
     """For a stack without services or values: the stacks with stored values whose history the client may read."""

@@ -174,7 +174,11 @@ class Restore:
             newest = await SiteRepository(self._source, self._host.cache).newest_time(self._cluster.id)
             held = [service.id for service in contents.restored_services(self._old)]
             restore = SiteRestore(
-                snapshot=self._snapshot.id, newest_seen=newest, successors=self._successors.ids, held=held
+                snapshot=self._snapshot.id,
+                newest_seen=newest,
+                successors=self._successors.ids,
+                held=held,
+                isolated=[] if self._body.takes_over else held,
             )
             operation = ops.BeginSiteRestore(
                 restore=restore,

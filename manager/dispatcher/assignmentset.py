@@ -22,6 +22,7 @@ from manager.dispatcher.draining import POLL_S, Draining, is_stopping
 from manager.dispatcher.networks import NetworkState, NodeInputs, NodeNetworks, network_difference, networks_of
 from manager.dispatcher.secrets import diff_dependencies as payload_difference
 from manager.dispatcher.secrets import find_needed_dependencies
+from manager.isolation import isolate_task
 from manager.labels.stopdelay import stop_delay_ns
 from manager.store.view import View
 
@@ -128,7 +129,7 @@ class AssignmentSet:
                 self._wanted.pop(task_id, None)
                 self._with_dependencies.pop(task_id, None)
             else:
-                self._wanted[task_id] = confine_task(view, task)
+                self._wanted[task_id] = isolate_task(view, confine_task(view, task))
                 if task.spec.container_spec.has_dependencies:
                     self._with_dependencies[task_id] = None
             self._task_networks.put(task_id, dict.fromkeys(networks_of(task)) if task is not None else {})

@@ -23,6 +23,7 @@ from manager.labels.volumelabels import inherits_repository
 from manager.replication import seeds
 from manager.site.ingress import needs_replacement
 from manager.site.objects import labelled_nodes
+from manager.site.takeover import end_isolation
 from manager.store.store import Batch, Store
 from manager.store.tables import DECODERS
 from manager.store.transitions import Component
@@ -38,13 +39,18 @@ def handlers(store: Store) -> ops.Handlers:
     async def run(change: Callable[[Any, Batch], None], operation: ops.Operation) -> None:
         await store.update(Component.CONTROL_API, partial(change, operation))
 
+    async def take_over(operation: ops.Operation) -> None:
+        await run(_take_over_site, operation)
+        while await store.update(Component.CONTROL_API, end_isolation):
+            pass
+
     return {
         ops.SetSiteBackup: partial(run, _configure_backups),
         ops.RequestSiteBackup: partial(run, _request_backup),
         ops.BeginSiteRestore: partial(run, _begin_restore),
         ops.ImportSiteObjects: partial(run, _import_objects),
         ops.ReleaseRestoredService: partial(run, _release_restored_service),
-        ops.TakeOverSite: partial(run, _take_over_site),
+        ops.TakeOverSite: take_over,
     }
 
 

@@ -49,7 +49,11 @@ def predict_restore(old: View, new: View, successors: Successors, known: Mapping
             if contents.has_failed(old, job) and new.service_named(job.spec.name) is None:
                 blocked.setdefault(service.spec.name, f"it waits for {job.spec.name}, which had failed. Deploy again")
     blocked = _with_dependents(old, services, blocked)
-    suspended = {spec.name: why_suspended(spec) for spec in specs.values() if why_suspended(spec)}
+    reasons = {
+        spec.name: why_suspended(spec, is_isolated=begun is None or service_id in begun.isolated)
+        for service_id, spec in specs.items()
+    }
+    suspended = {name: reason for name, reason in reasons.items() if reason}
     starting = []
     for service in services:
         spec = specs[service.id]

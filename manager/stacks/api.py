@@ -26,6 +26,7 @@ from api.types.values import StackValues
 from base.clock import rfc3339nano
 from manager import operations as ops
 from manager.controlapi.control import Leader
+from manager.isolation import list_isolated
 from manager.stacks import history, locks, outcome, takeover
 from manager.store.store import Store
 
@@ -123,6 +124,8 @@ class StackApi:
         await self._leader.read_barrier()
         view, stack_history = self._store.view(), StackHistory()
         stack_history.has_values = view.get(StackValues, stack) is not None
+        isolated = (service.spec for service in list_isolated(view))
+        stack_history.isolated = sorted(spec.name for spec in isolated if spec.labels.get(STACK_LABEL) == stack)
         if not stack_history.has_values and not history.services_of(view, stack):
             stack_history.others_with_values = sorted(record.id for record in view.all(StackValues))
         if specs:

@@ -120,7 +120,18 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     new_records = _store_records(batch, admission, _find_undone_failures(operation, batch))
     batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
     _store_and_prune_revisions(batch, added)
+    _end_isolation(operation, batch)
     return number
+
+
+def _end_isolation(operation: ops.BeginRevision, batch: Batch) -> None:
+    """In a rehearsal, only a file is the user's choice of settings for this copy. A rollback has those of the site."""
+    restore = batch.view.site_restore()
+    if restore is None or not operation.origin.files or operation.rollback_to or operation.origin.changed_values:
+        return
+    deployed = {service.id for spec in operation.services if (service := batch.view.service_named(spec.name))}
+    if not deployed.isdisjoint(restore.isolated):
+        batch.put(replace(restore, isolated=[other for other in restore.isolated if other not in deployed]))
 
 
 def _require_current_client(values: StackValues | None, operation: ops.BeginRevision) -> DataRequest:

@@ -77,7 +77,7 @@ MUTATIONS = (
         old="if plan.request.counts and not is_exempt and",
         new="if False and",
         loses="a database, on whose files shoal scale starts a second server",
-        test="tests/unit/data/test_replicas.py::test_scaling_refuses_what_would_be_reported_as_two_writers[a pinned database]",
+        test="tests/unit/data/test_replicas.py::test_scaling_refuses_what_would_be_two_writers[a pinned database]",
         fails_with="assert False == True",
     ),
     Mutation(
@@ -106,6 +106,15 @@ MUTATIONS = (
         loses="the data of the members that an update stops before a new one has copied it",
         test="tests/unit/cli/deploy/test_members.py::test_new_members_need_a_health_check[new]",
         fails_with="assert False == True",
+    ),
+    Mutation(
+        name="rehearsal-writes-to-a-path-of-its-host",
+        file="manager/isolation.py",
+        old="replace(mount, read_only=True) if is_shared else mount",
+        new="mount",
+        loses="the real site's files on storage that the rehearsal's hosts mount at the same path",
+        test="tests/unit/manager/test_site.py::test_a_rehearsal_writes_only_to_the_directories_that_it_has_restored",
+        fails_with="[] == ['/mnt/nfs']",
     ),
     # Raft and its storage
     Mutation(

@@ -320,6 +320,8 @@ class NetworkRequest(msgspec.Struct, frozen=True):
     """A sysctl of the user's switches IPv6 off in the container."""
     gateway_dns: bool = False
     """The embedded DNS also answers at the address of the container's gateway."""
+    no_outbound: bool = False
+    """It can open connections only on overlay networks."""
     link_prefix: str = "sv"
     directory: Path = Path("/nonexistent")
     """Where hosts, hostname and resolv.conf are written (the container's directory)."""

@@ -245,7 +245,7 @@ FIELDS: Final[dict[str, Fields]] = {
         Worked=mask_options,
     ),
     "stacks.StackHistory": Fields(
-        "Lock Revisions Present Promoted BeforeInterruption HasValues OthersWithValues",
+        "Lock Revisions Present Promoted BeforeInterruption HasValues OthersWithValues Isolated",
         Warnings=hide_entries,
         Variables=hide_all,
         Builds=hide_entries,

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.rules import accesscontrol
+from api.types.labels import SCHEDULE
 from api.types.network import Network
 from api.types.stacks import Origin, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import ServiceSpec
@@ -95,6 +96,11 @@ class FilePhases:
             self._before_build = current = services_of(client, name)
             workstation = describe_workstation(client, self._project, info, name, current, history, self._args)
         stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._args)
+        for service in stack.services:
+            spec = service.spec
+            if spec.name in history.isolated and not spec.mode.is_job and SCHEDULE not in spec.labels:
+                service.force = True
+                service.plan_lines.append(f"give {spec.name} outbound traffic and its host's paths in this rehearsal")
         if self._reader is not None:
             self.revision.uses = self._reader.find_uses(stack, workstation, history_of(self._client, name))
             self._planner.notes += self._reader.notes

@@ -34,7 +34,8 @@ _TAKEN_OVER: Final = (
 )
 _REHEARSAL: Final = (
     "this swarm is a rehearsal: it writes to no repository, sends no alerts, orders no certificates and runs no "
-    "schedules until you run shoal site take-over"
+    "schedules until you run shoal site take-over. Until then, or until you deploy them here, its services have no "
+    "outbound traffic, and can write only to restored data"
 )
 
 
@@ -48,6 +49,7 @@ def restore(client: Client, args: argparse.Namespace) -> str:
         snapshot=args.snapshot,
         nodes=_parse_node_pairs(args.node),
         allow_empty_volumes=args.allow_empty_volumes,
+        takes_over=args.take_over,
         dry_run=True,
     )
     with show_elapsed_time("reading the repository"), client.timeout(None):

@@ -93,7 +93,7 @@ FILES = {
 
 
 @pytest.mark.parametrize(("services", "is_fault"), FILES.values(), ids=FILES)
-def test_scaling_refuses_what_would_be_reported_as_two_writers(services, is_fault):
+def test_scaling_refuses_what_would_be_two_writers(services, is_fault):
     swarm = Swarm()
     swarm.deploy(services)
     assert bool(texts(scale(swarm, 3), RefusalCode.SECOND_WRITER)) == is_fault

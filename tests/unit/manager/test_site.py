@@ -23,6 +23,7 @@ from cli.swarm.site.backup import back_up
 from daemon.site import state
 from manager.cron import runs
 from manager.cron import schedule as cron
+from manager.isolation import isolate_task
 from manager.labels import disposable
 from manager.scheduler import restoring
 from manager.site import contents, data, objects, outlook, schedule, snapshots, successors
@@ -273,6 +274,17 @@ def test_a_rehearsal_starts_no_writer_on_shared_storage_and_no_swarm_cronjob():
     assert "no schedules" in hindrance(True, image="crazymax/swarm-cronjob")
     assert not hindrance(True, mounts=database().spec.task_template.container_spec.mounts)
     assert not hindrance(False, mounts=make.template(driver="nfs").container_spec.mounts)
+
+
+def test_a_rehearsal_writes_only_to_the_directories_that_it_has_restored():
+    paths = ["/mnt/nfs", "/srv/restored", "/run/docker.sock"]
+    service = named("web", mounts=[Mount(type="bind", source=path, target=path) for path in paths])
+    task = make.task(service)
+    restore = SiteRestore(snapshot="s", isolated=[service.id], restored={"1": ["/srv/restored"]})
+    container = isolate_task(view_of(restore), task).spec.container_spec
+    assert [mount.source for mount in container.mounts if mount.read_only] == ["/mnt/nfs"]
+    for ended in (replace(restore, rehearsal=False), replace(restore, isolated=[])):
+        assert isolate_task(view_of(ended), task) == task
 
 
 def test_a_restore_repeats_no_finished_job_and_promotes_no_canary():

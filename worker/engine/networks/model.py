@@ -255,6 +255,7 @@ class SandboxRecord(Record, kw_only=True, frozen=True):
     embedded_dns: bool = False
     without_ipv6: bool = False
     """The container gets no IPv6 addresses, and no names for such addresses."""
+    no_outbound: bool = False
     gateway_dns: bool = False
     """The embedded DNS also answers at the address of the gateway."""
     link_prefix: str = "sv"

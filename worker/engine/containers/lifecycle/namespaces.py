@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.container import ContainerConfig, HostConfig
+from api.types.labels import NO_OUTBOUND
 from worker.engine.containers.config import links
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.endpoints import networks_of
@@ -62,6 +63,7 @@ def network_request(
         mac_address=config.mac_address,
         without_ipv6=without_ipv6(host_config.sysctls or {}),
         gateway_dns=any(label in (config.labels or {}) for label in CLUSTER_NODE_LABELS),
+        no_outbound=NO_OUTBOUND in (config.labels or {}),
         link_prefix="veth" if deps.defaults.replace_docker else "sv",
         directory=deps.layout.directory(record.id),
         userns=deps.remap_of(record).namespace,

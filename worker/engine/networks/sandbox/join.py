@@ -27,7 +27,7 @@ from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.overlays import Overlays
 from worker.engine.networks.ports import mapper as port_mapper
-from worker.engine.networks.sandbox import httpport
+from worker.engine.networks.sandbox import httpport, outbound
 from worker.engine.networks.sandbox import links as sandbox_links
 from worker.engine.networks.sandbox import plan as sandbox_plan
 from worker.engine.networks.sandbox.release import Releaser
@@ -72,6 +72,7 @@ class Joiner:
             if before is None:
                 files.write_files(record, self._effective_config(), self._deps.sandboxes.names)
                 placed(record)
+            await outbound.block(record)
             new = sandbox_plan.subtract(record, before)
             await self._overlays.join(new)
             interfaces = {endpoint.interface for endpoint in new.endpoints}

@@ -107,6 +107,7 @@ def plan_sandbox(
         publish_all=request.publish_all,
         without_ipv6=request.without_ipv6,
         gateway_dns=request.gateway_dns,
+        no_outbound=request.no_outbound,
         link_prefix=request.link_prefix,
         files_of=files_of,
     )
