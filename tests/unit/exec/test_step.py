@@ -66,7 +66,17 @@ def test_the_desired_state_ready_has_the_same_steps_but_waits_before_the_start(s
 @pytest.mark.parametrize(("desired", "state", "phase"), list(product([S.SHUTDOWN, S.REMOVE], LIVE, Phase)))
 def test_steps_that_shut_down_a_live_task(desired: TaskState, state: TaskState, phase: Phase) -> None:
     expected = (None, Action.STOP) if phase is R else (S.SHUTDOWN, None)
+    if desired is S.REMOVE and phase not in (R, A):
+        expected = (None, Action.REMOVE)
     assert brief(desired, state, seen(phase)) == expected
+
+
+def test_a_removed_task_ends_after_its_container_and_keeps_its_exit_code() -> None:
+    removed, killed = task(S.REMOVE), seen(E, 137)
+    noted = next_step(removed, status(S.RUNNING), killed, NOW).status
+    assert next_step(removed, noted, killed, NOW).action is Action.REMOVE
+    ended = next_step(removed, noted, seen(A), NOW).status
+    assert (noted.state, ended.state, ended.exit_code) == (S.RUNNING, S.SHUTDOWN, 137)
 
 
 @pytest.mark.parametrize(("desired", "state", "phase"), list(product(DESIRED, ENDED, Phase)))
@@ -84,7 +94,10 @@ def test_a_terminal_task_stays_terminal(desired: TaskState, state: TaskState, ph
 def test_a_step_has_one_action_and_never_lowers_the_state(desired: TaskState, state: TaskState, phase: Phase) -> None:
     result = next_step(task(desired), status(state), seen(phase, exit_code=3), NOW)
     assert (result.status is None) != (result.action is None)
-    if result.status is not None:
+    notes_exit_code = desired is S.REMOVE and phase is E
+    if result.status is not None and notes_exit_code:
+        assert result.status.state == state
+    elif result.status is not None:
         assert result.status.state > state
         assert result.status.timestamp == NOW
         assert result.status.message
