@@ -123,7 +123,8 @@ def test_a_revocation_ends_the_commands_of_that_certificate_and_no_others(team):
         return session, user.shoald("run", "-d", "web", "--", "sleep", "1d").stdout.decode().strip()
 
     def sleepers():
-        return set(re.findall(r"\d sleep (\d+)$", ann.command("exec", "-T", "web", "--", "ps"), re.MULTILINE))
+        listing = ann.command("exec", "-T", "web", "--", "sh", "-c", "cat /proc/[0-9]*/cmdline; true")
+        return set(re.findall(r"sleep\0(\d+)\0", listing))
 
     (own, own_run), (revoked, revoked_run) = start_commands(ann, 100), start_commands(bob, 200)
     with own, revoked:

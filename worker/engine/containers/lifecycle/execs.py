@@ -65,6 +65,7 @@ class Exec(msgspec.Struct):
     exit_code: int | None = None
     pid: int = 0
     certificate: str = ""
+    sessions: list[int] = []
 
     def record(self) -> ExecRecord:
         return ExecRecord(
@@ -76,6 +77,7 @@ class Exec(msgspec.Struct):
             exit_code=self.exit_code,
             pid=self.pid,
             certificate=self.certificate,
+            sessions=self.sessions,
         )
 
 
@@ -152,7 +154,9 @@ class Execs:
                 orphans.append(record.id)
                 continue
             item = Exec(record.id, container, record.body, record.command, record.started)
-            item.exit_code, item.pid, item.certificate = record.exit_code, record.pid, record.certificate
+            item.exit_code, item.pid = record.exit_code, record.pid
+            item.certificate, item.sessions = record.certificate, record.sessions
+            item.launched.set()
             self._execs[item.id] = item
             if item.exit_code is None:
                 container.execs.add(item.id)
@@ -290,6 +294,11 @@ class Execs:
             raise failure from error
         item.process, item.pid = running, running.pid
         stream = await running.attach() if attached else None
+        if item.certificate:
+            item.sessions = [running.pid]
+            with suppress(OSError, Internal):  # the command runs, so its client must get its output
+                item.sessions.append(await running.monitor_pid())
+                await self._save(item)
         self._deps.owner.supervise(
             partial(self._watch_for_exit, item, running), name=f"exec {item.id[:12]}", on_failure=OnFailure.RESTART
         )
@@ -299,12 +308,12 @@ class Execs:
         """Kill the processes of these certificates' execs, also those that an ended exec has left behind."""
         self._revoked.update(filter(None, certificates))
         for item in [item for item in self._execs.values() if item.certificate in self._revoked]:
-            if item.running and item.process is None:
+            if item.running:
                 await item.launched.wait()
-            if item.pid:
+            if item.sessions:
                 with suppress(NotFound, FileNotFoundError):  # its container has ended
                     list_pids = partial(self._deps.runtime.pids, item.container.id)
-                    await execkill.kill_session(item.pid, list_pids, has_ended=not item.running)
+                    await execkill.kill_sessions(item.sessions, list_pids, has_ended=not item.running)
 
     async def _record_launch_failure(self, item: Exec, error: ShoalError) -> None:
         """Clients take a missing exit code for success."""
