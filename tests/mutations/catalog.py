@@ -379,8 +379,8 @@ MUTATIONS = (
     Mutation(
         name="guarded-replicas-share",
         file="manager/data/plan/replicas.py",
-        old="if not guarded or may_share(plan, service):",
-        new="if True:",
+        old="if guarded and not may_share(plan, service):",
+        new="if False:",
         loses="a database, to a second server on its files",
         test="tests/unit/data/test_replicas.py::test_a_guarded_volume_gets_no_second_writer[move]",
         fails_with="assert [] == [<RefusalCode",

@@ -159,10 +159,6 @@ class Process(Protocol):
         """The process's end. May be called many times, also after a restart of the daemon."""
         ...
 
-    async def monitor_pid(self) -> int:
-        """Of a new process. It is also the ID of its session, unless it has a terminal. Raises OSError."""
-        ...
-
     async def next_oom(self) -> OomKill | None:
         """Wait until the OOM killer kills a process of this container. None after the main process has ended."""
         ...

@@ -117,8 +117,8 @@ def test_a_revocation_ends_the_commands_of_that_certificate_and_no_others(team):
     ann.command("restart", "web")
 
     def start_commands(user, seconds):
-        user.command("exec", "-T", "web", "--", "sh", "-c", f"sleep {seconds}1 >/dev/null 2>&1 &")
-        session = start(user, "exec", "web", "--", "sh", "-c", f"setsid sleep {seconds}2 & echo; sleep {seconds}3")
+        user.command("exec", "-T", "web", "--", "sh", "-c", f"setsid sleep {seconds}1 >/dev/null 2>&1 &")
+        session = start(user, "exec", "web", "--", "sh", "-c", f"(env -i sleep {seconds}2 &); echo; sleep {seconds}3")
         session.stdout.readline()
         return session, user.shoald("run", "-d", "web", "--", "sleep", "1d").stdout.decode().strip()
 

@@ -40,9 +40,6 @@ class EndedProcess:
     async def wait(self) -> Exit:
         return self._exit
 
-    async def monitor_pid(self) -> int:
-        raise ProcessLookupError("its monitor has ended")
-
     async def next_oom(self) -> OomKill | None:
         return None
 

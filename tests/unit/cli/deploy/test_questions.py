@@ -43,6 +43,7 @@ def list_losses(present, planned, *, deployed=None, working=(SERVED,), pruned=Fa
     defaults = {name: [] for name in LISTS} | {"rollback_to": 0, "has_later_files": False}
     planner = SimpleNamespace(
         **defaults | facts,
+        hidden_files=[],
         withdrawals=withdrawals.find({"shop_web": present}, changed, removed),
         removed_safeguards=safeguards.list_lost_protections(changed, {"shop_web": present}),
     )

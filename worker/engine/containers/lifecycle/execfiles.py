@@ -30,8 +30,6 @@ class ExecRecord(Record, frozen=True, kw_only=True):
     pid: int = 0
     certificate: str = ""
     """The fingerprint of its client's, if `shoal access` has issued that."""
-    sessions: list[int] = []
-    """With a certificate: the IDs of the sessions in which its processes are."""
 
 
 class ExecRecords:

@@ -65,7 +65,6 @@ class Exec(msgspec.Struct):
     exit_code: int | None = None
     pid: int = 0
     certificate: str = ""
-    sessions: list[int] = []
 
     def record(self) -> ExecRecord:
         return ExecRecord(
@@ -77,7 +76,6 @@ class Exec(msgspec.Struct):
             exit_code=self.exit_code,
             pid=self.pid,
             certificate=self.certificate,
-            sessions=self.sessions,
         )
 
 
@@ -154,9 +152,7 @@ class Execs:
                 orphans.append(record.id)
                 continue
             item = Exec(record.id, container, record.body, record.command, record.started)
-            item.exit_code, item.pid = record.exit_code, record.pid
-            item.certificate, item.sessions = record.certificate, record.sessions
-            item.launched.set()
+            item.exit_code, item.pid, item.certificate = record.exit_code, record.pid, record.certificate
             self._execs[item.id] = item
             if item.exit_code is None:
                 container.execs.add(item.id)
@@ -294,11 +290,6 @@ class Execs:
             raise failure from error
         item.process, item.pid = running, running.pid
         stream = await running.attach() if attached else None
-        if item.certificate:
-            item.sessions = [running.pid]
-            with suppress(OSError, Internal):  # the command runs, so its client must get its output
-                item.sessions.append(await running.monitor_pid())
-                await self._save(item)
         self._deps.owner.supervise(
             partial(self._watch_for_exit, item, running), name=f"exec {item.id[:12]}", on_failure=OnFailure.RESTART
         )
@@ -307,13 +298,15 @@ class Execs:
     async def revoke(self, certificates: Collection[str]) -> None:
         """Kill the processes of these certificates' execs, also those that an ended exec has left behind."""
         self._revoked.update(filter(None, certificates))
-        for item in [item for item in self._execs.values() if item.certificate in self._revoked]:
-            if item.running:
+        items = [item for item in self._execs.values() if item.certificate in self._revoked]
+        for item in items:
+            if item.running and item.process is None:
                 await item.launched.wait()
-            if item.sessions:
-                with suppress(NotFound, FileNotFoundError):  # its container has ended
-                    list_pids = partial(self._deps.runtime.pids, item.container.id)
-                    await execkill.kill_sessions(item.sessions, list_pids, has_ended=not item.running)
+        for container_id in {item.container.id for item in items}:
+            processes = [item.process for item in items if item.container.id == container_id]
+            running = [process.pid for process in processes if process is not None and not process.ended]
+            with suppress(NotFound, FileNotFoundError):  # the container has ended
+                await execkill.kill_processes(self._revoked, running, partial(self._deps.runtime.pids, container_id))
 
     async def _record_launch_failure(self, item: Exec, error: ShoalError) -> None:
         """Clients take a missing exit code for success."""
@@ -356,6 +349,8 @@ class Execs:
         identity = await self._resolve_identity(item.container, body.user or config.user)
         env = merge_env(config.env or [], await namespaces.link_env(self._deps, record))
         env = [*env, *secretenv.read_running_variables(self._deps.layout, record), *(body.env or [])]
+        if item.certificate:
+            env.append(execkill.marker_of(item.certificate))
         security = check_security(host_config.security_opt or [])
         profile = apparmor_profile(host_config, self._deps.host)
         if profile:
