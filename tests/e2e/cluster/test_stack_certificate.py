@@ -169,3 +169,16 @@ def test_a_stalled_manager_ends_no_build(run):
         output = build.communicate(timeout=DEADLINE_S)[0]
     assert build.returncode == 0, output
     assert "pausing the clients" in run.lab.log("m2").read_text()
+
+
+def test_a_revocation_ends_an_exec_on_another_node(run):
+    run.add("leaving")
+    run("docker service create -q --name box --constraint node.hostname==m1 --init busybox sleep 1d", "admin")
+    try:
+        run("shoal exec -T box -- sh -c 'setsid sleep 4711 >/dev/null 2>&1 &'", "leaving")
+        listing = "shoal exec -T box -- sh -c 'cat /proc/[0-9]*/cmdline; true'"
+        until(lambda: "4711" in run(listing, "admin"), what="the command")
+        run("shoal access revoke leaving", "admin")
+        until(lambda: "4711" not in run(listing, "admin"), what="the end of the command")
+    finally:
+        run("docker service rm box", "admin")
