@@ -350,6 +350,6 @@ def _refuse_unmounted(plan: Plan, service: Planned, earlier: RecordedMount, gain
     doubt = ", whose node did not respond" if copies.silent_nodes(plan, old) else ""
     text = f"its data at {earlier.target} is in {describe_place(old)}{doubt}, but that path would have no mount"
     text += f". {copies.advise_keeping_mount(plan, earlier)}"
-    remedy = f"If it is only a cache, first deploy the label {DISPOSABLE}: {earlier.target}"
+    remedy = f"If it is only a cache, first deploy with {earlier.target} in the label {DISPOSABLE}"
     places = [old, *(name_for_slot(mount.place, 1) for mount in gained)]
     plan.refuse_unless_allowed([service], text, remedy, places=places)

@@ -334,7 +334,7 @@ def test_options_of_one_host_and_pruning(api: Api, project: Project) -> None:
     project.replace("compose.yaml", "'true'", "echo again")
     assert "host_once  1/1 completed\n" in project.deploy("host")
     project.write({"compose.yaml": SLEEPER})
-    assert "--prune removes it" in project.deploy("--detach", "host")
+    assert "--prune removes it" in project.deploy("--detach", "host", "--allow-empty-volumes")
     assert "remove service host_once" in project.deploy("--prune", "host")
     assert names(api, "services") == ["host_app"]
 
