@@ -25,6 +25,7 @@ CLIENT_TOO_OLD = f"this client is too old for the swarm's release: upgrade shoal
 FIREWALL_LEVEL = 11
 """Published ports obey the node's firewall, and the node says which of them are closed."""
 DEFAULT_BACKUPS = 11
+"""Nodes keep the limits of a default backup, and managers keep its record."""
 
 
 class Need(NamedTuple):

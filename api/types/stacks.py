@@ -114,6 +114,8 @@ class Origin(Spec, frozen=True, kw_only=True):
     committed_files: dict[str, str] = {}
     """By their paths in the repository, git's IDs of the Compose files. Empty unless the checkout was clean, and the
     commit has them all. With them, a clone without the history can tell whether a later commit has changed them."""
+    empty_variables: list[str] | None = None
+    """The variables that may be unset, because they were empty or the user has allowed it. None before 0.10.0."""
 
 
 class StackRevision(Record, frozen=True, kw_only=True):
@@ -280,5 +282,7 @@ class StackHistory(Api, kw_only=True):
     """The swarm stores the stack's values."""
     builds: dict[str, dict[str, str]] = {}
     """The `StackRevision.builds` of all revisions. Only on request."""
+    isolated: list[str] = []
+    """In a rehearsal: the services whose tasks a deployment has to replace, to give them outbound traffic."""
     others_with_values: list[str] = []
     """For a stack without services or values: the stacks with stored values whose history the client may read."""

@@ -236,7 +236,8 @@ FIELDS: Final[dict[str, Fields]] = {
     "stacks.Failure": Fields("NotDeployed", Reason=OfObject(failure_reason), PublicReason=own_text, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.Origin": Fields(
-        "CommittedFiles Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues CommitTime WritableCopies"
+        "CommittedFiles Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues CommitTime WritableCopies",
+        EmptyVariables=hide_all,
     ),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "
@@ -246,7 +247,7 @@ FIELDS: Final[dict[str, Fields]] = {
         Worked=mask_options,
     ),
     "stacks.StackHistory": Fields(
-        "Lock Revisions Present Promoted BeforeInterruption HasValues OthersWithValues",
+        "Lock Revisions Present Promoted BeforeInterruption HasValues OthersWithValues Isolated",
         Warnings=hide_entries,
         Variables=hide_all,
         Builds=hide_entries,

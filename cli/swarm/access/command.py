@@ -25,14 +25,12 @@ from api.types.access import (
     IssuedCertificate,
     StackNeeds,
 )
-from api.types.stacks import ONE_OFF_LABEL
-from api.types.swarm_views import SpecView
 from api.types.system import SystemInfo
 from cli import output
 from cli.consent import confirm
 from cli.output import make_printable
 from cli.parser import Parser
-from cli.swarm.access import context, gitexclude, port
+from cli.swarm.access import context, gitexclude, keyfile, port
 from cli.swarm.common.connection import connect
 
 PATH: Final = "/swarm/access"
@@ -68,7 +66,13 @@ def _build_parser() -> Parser:
     add.set_defaults(dry_run=False)
     add.add_argument("--address", metavar="HOST", help="of a manager, for the client (default: this manager's)")
     add.add_argument("--days", type=int, default=DAYS, help=f"how long it is valid (default {DAYS})")
-    add.add_argument("-o", "--output", type=Path, metavar="FILE", help="a new file (default: NAME.dockercontext)")
+    add.add_argument(
+        "-o",
+        "--output",
+        type=Path,
+        metavar="FILE",
+        help="a new file (default: NAME.dockercontext; from a project, in your home directory)",
+    )
 
     ls = commands.add_parser(
         "ls", help="list the certificates (the default)", description="List the certificates.", examples=[""]
@@ -77,8 +81,8 @@ def _build_parser() -> Parser:
 
     revoke = commands.add_parser(
         "revoke",
-        help="revoke a certificate, and end its connections",
-        description="Revoke a certificate on all managers, and end its connections.",
+        help="revoke a certificate, and end its connections and commands",
+        description="Revoke a certificate on all managers, and end its connections, execs and shoal run tasks.",
         examples=["ann"],
     )
     revoke.add_argument("name", help="as given to add")
@@ -151,6 +155,7 @@ def _list_clients(client: Client, args: argparse.Namespace) -> str:
 
 def _add_client(client: Client, args: argparse.Namespace) -> str:
     path = _path_of(args.name)
+    target = args.output or keyfile.choose_path(args.name)
     role = READER if args.reader else ADMIN
     stack, grants = "", []
     if args.stack or args.allow:
@@ -160,7 +165,6 @@ def _add_client(client: Client, args: argparse.Namespace) -> str:
         grants = _first_grants(client, stack, args)
     address = make_printable(args.address).strip("[]") if args.address is not None else _own_address(client)
     key_pem, request = context.new_key()
-    target = args.output or Path(f"{args.name}.dockercontext")
     # The file comes first, so that no certificate is issued that cannot be saved.
     with _new_file(target) as file:
         body = ClientBody(role=role, request=request, address=address, days=args.days, stack=stack, grants=grants)
@@ -268,8 +272,6 @@ def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
     path = _path_of(args.name)
     views = decode(client.request("GET", PATH), list[ClientView])
     roles = {view.name: view.role for view in views}
-    # Beforehand, because a client may revoke its own certificate.
-    one_offs = client.get("/services", list[SpecView], filters={"label": [ONE_OFF_LABEL]})
     client.request("DELETE", path)
     if roles.get(args.name) == ADMIN:
         output.note(
@@ -278,9 +280,4 @@ def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
         )
         if later := list_issued_since(views, args.name):
             output.warn(f"{args.name} may have issued these certificates, which stay valid: {', '.join(later)}")
-    if roles.get(args.name) != READER:
-        output.note(f"the services and processes that {args.name} has started keep running")
-        # No deployment replaces these, so they keep the old secrets after a rotation.
-        if names := sorted(service.spec["Name"] for service in one_offs):
-            output.note(f"shoal run has started these, and docker service rm ends them: {', '.join(names)}")
     return f"the certificate of {args.name} is revoked"

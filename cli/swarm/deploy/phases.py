@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.rules import accesscontrol
+from api.types.labels import SCHEDULE
 from api.types.network import Network
 from api.types.stacks import Origin, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import ServiceSpec
@@ -20,8 +21,9 @@ from cli import output
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project, references_in
 from cli.swarm.deploy import origin, selection
-from cli.swarm.deploy.checks import assets, differences, grants, hostnetworks, usedports
+from cli.swarm.deploy.checks import assets, differences, grants, hiddenfiles, hostnetworks, members, usedports
 from cli.swarm.deploy.checks.exposure import Exposure
+from cli.swarm.deploy.checks.latest import LatestImages
 from cli.swarm.deploy.checks.variablecheck import check_variables
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import (
@@ -68,7 +70,7 @@ class FilePhases:
         project: Project,
         config: Json,
         planner: Planner,
-        args: FileOptions,
+        options: FileOptions,
         reader: Reader | None = None,
     ) -> None:
         """`reader`: has read the project, if the swarm stores the stack's values."""
@@ -77,10 +79,12 @@ class FilePhases:
         self._project = project
         self._config = config
         self._planner = planner
-        self._args = args
+        self._options = options
         self._reader = reader
-        self._promotion = None if args.images_from is None else Promotion(client, args.images_from)
+        self._promotion = None if options.images_from is None else Promotion(client, options.images_from)
         self._variables: list[SetVariable] = []
+        self._empty_variables: list[str] = []
+        self._latest: LatestImages | None = None
         self._before_build: dict[str, Deployed] = {}
         self.revision = RevisionBody()
         """What the phases have learned for the history."""
@@ -90,8 +94,13 @@ class FilePhases:
         client, info = self._client, self._info
         with client.read_ahead([partial(services_of, client, name), partial(versioning_of, client, info, name)]):
             self._before_build = current = services_of(client, name)
-            workstation = describe_workstation(client, self._project, info, name, current, history, self._args)
-        stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._args)
+            workstation = describe_workstation(client, self._project, info, name, current, history, self._options)
+        stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._options)
+        for service in stack.services:
+            spec = service.spec
+            if spec.name in history.isolated and not spec.mode.is_job and SCHEDULE not in spec.labels:
+                service.force = True
+                service.plan_lines.append(f"give {spec.name} outbound traffic and its host's paths in this rehearsal")
         if self._reader is not None:
             self.revision.uses = self._reader.find_uses(stack, workstation, history_of(self._client, name))
             self._planner.notes += self._reader.notes
@@ -103,27 +112,26 @@ class FilePhases:
         """Refuses missing variables, missing grants and used ports before a build takes time. Returns the variables
         to store with the deployment."""
         current = self._before_build
-        allowed = [*self._args.allow_unset, *(self._reader.unset_names if self._reader is not None else ())]
-        variables, notes = check_variables(
-            self._project, self._config, stack, current, history.variables, allowed, is_stored=history.has_values
+        allowed = [*self._options.allow_unset, *(self._reader.unset_names if self._reader is not None else ())]
+        self._variables, self._empty_variables, notes = check_variables(
+            self._project, self._config, stack, current, history, allowed
         )
-        self._variables = variables
         self._planner.notes += notes
-        grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._args.build_arg)
+        grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._options.build_arg)
         self._planner.notes += grants.warn_of_new_hosts(self._client, self._info, stack, current)
-        self._planner.notes += usedports.check(self._client, stack, current, is_allowed=self._args.allow_used_ports)
-        return variables
+        self._planner.notes += usedports.check(self._client, stack, current, is_allowed=self._options.allow_used_ports)
+        return self._variables
 
     def build(self, stack: Stack) -> AbstractContextManager[dict[str, str]]:
         """Builds the images. Their private names, which the context manager returns, last as long as its block."""
         if self._promotion is not None:
             return nullcontext(self._promotion.choose_builds(stack, self._digest_arguments(stack)))
         flags = []
-        if self._args.pull:
+        if self._options.pull:
             flags.append("--pull")
-        if self._args.no_cache:
+        if self._options.no_cache:
             flags.append("--no-cache")
-        flags += [f"--build-arg={argument}" for argument in self._args.build_arg]
+        flags += [f"--build-arg={argument}" for argument in self._options.build_arg]
         entries = self._entries_to_build(stack)
         return build_images(
             self._client,
@@ -132,20 +140,20 @@ class FilePhases:
             entries,
             flags,
             current=self._before_build,
-            dry_run=self._args.dry_run,
+            dry_run=self._options.dry_run,
         )
 
     def plan(self, stack: Stack, history: StackHistory, builds: Mapping[str, str]) -> Plan:
         """Compares the specs with the swarm, and prints the plan."""
         current = services_of(self._client, stack.name)  # again, because a build may take minutes
-        self._complete_specs(stack, current, builds)
-        self._record_origin(stack, self._list_writable_copies(stack, history, current))
         absent = current.keys() - {service_name(stack.name, key) for key in self._config["services"]}
         orphans = _find_orphans(self._project, stack.name, absent)
+        self._complete_specs(stack, current, builds, [current[name] for name in orphans])
+        self._record_origin(stack, self._list_writable_copies(stack, history, current))
         self._planner.standing_notes += [
-            f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._args.prune
+            f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._options.prune
         ]
-        removals = pruning.order_removals(stack, current, orphans if self._args.prune else [], detach=self._args.detach)
+        removals = pruning.order_removals(stack, current, orphans if self._options.prune else [], detach=self._options.detach)
         self._planner.notes += removals.notes
         self._planner.notes += counts.inherit(stack, current, [*removals.first, *removals.last])
         self._planner.known_warnings = set(history.warnings) if current else set()
@@ -169,6 +177,11 @@ class FilePhases:
             self._mention_stored_values(history)
         return changes
 
+    def report_other_images(self) -> None:
+        """After the deployment, because the last lines are those that people read."""
+        for line in self._latest.describe() if self._latest is not None else ():
+            output.print_line(line)
+
     def _list_writable_copies(self, stack: Stack, history: StackHistory, current: Collection[str]) -> list[str]:
         """The copies to which the user has agreed. A file that is copied because git tracks it has no such consent."""
         services = {service.spec.name: service for service in stack.services}
@@ -181,7 +194,7 @@ class FilePhases:
                     mounted.add(name)
                     if mount["target"] in services[service_name(stack.name, key)].copied_files:
                         copied.add(name)
-        if not self._args.copy_project_mounts:
+        if not self._options.copy_project_mounts:
             copied &= recorded
         if set(current) - services.keys():  # the services that are left out keep theirs
             copied |= recorded - mounted
@@ -201,11 +214,12 @@ class FilePhases:
             has_stored_values=self._reader is not None,
             commit_time=git.commit_time(project.directory) if revision.commit else 0,
             writable_copies=writable_copies,
+            empty_variables=self._empty_variables,
             committed_files=git.identify_files(project.directory, project.compose_files()) if is_clean else {},
         )
         if self._promotion is not None:
             self._record_promotion(self._promotion)
-        if not self._args.no_build:
+        if not self._options.no_build:
             arguments = self._digest_arguments(stack)
             for service in stack.services:
                 image = with_default_tag(service.spec.labels[IMAGE])
@@ -236,7 +250,7 @@ class FilePhases:
 
     def _digest_arguments(self, stack: Stack) -> dict[str, dict[str, str]]:
         entries = self._selected_entries(stack)
-        return digest_arguments(entries, stack.name, self._args.build_arg, self._client.environment)
+        return digest_arguments(entries, stack.name, self._options.build_arg, self._client.environment)
 
     def _mention_stored_values(self, history: StackHistory) -> None:
         """Once for each stack. It is no warning, but its digest is kept with theirs."""
@@ -248,8 +262,10 @@ class FilePhases:
             output.note(f"this deployment reads {', '.join(files)}. {hint.HINT}")
         self._planner.warnings = sorted({*(self._planner.warnings or ()), digest})
 
-    def _complete_specs(self, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str]) -> None:
-        """Adds what depends on the images, the running services and the nodes."""
+    def _complete_specs(
+        self, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str], leaving: list[Deployed]
+    ) -> None:
+        """Adds what depends on the images, the running services and the nodes. `leaving`: those not in the file."""
         entries = self._selected_entries(stack)
         self._planner.standing_notes += _check_references(self._client, stack.name, entries, self._config, current)
         promotion = self._promotion
@@ -257,7 +273,7 @@ class FilePhases:
             service.spec.name for service in stack.services if promotion and promotion.take_pulled_image(stack, service)
         }
         unpinned = replace(stack, services=[service for service in stack.services if service.spec.name not in taken])
-        lookups = images.prefetch_digests(self._client, unpinned, current, builds, pull=self._args.pull)
+        lookups = images.prefetch_digests(self._client, unpinned, current, builds, pull=self._options.pull)
         anonymous.prefetch_volumes_in_use(lookups, stack, current)
         networks, nodes = _read_networks_and_nodes(self._client)
         exposure = Exposure(stack, current, networks)
@@ -266,18 +282,26 @@ class FilePhases:
         for service in stack.services:
             before = current.get(service.spec.name)
             if service.spec.name not in taken:
-                self._planner.standing_notes.append(images.pin(lookups, service, before, builds, pull=self._args.pull))
+                self._planner.standing_notes.append(images.pin(lookups, service, before, builds, pull=self._options.pull))
             with deferred.container_labels(service, before):
                 self._planner.standing_notes += deferred.name_anonymous_volumes(lookups, service, before, last_specs)
-                is_fresh = self._args.pull or self._args.no_cache or self._args.no_build or service.builds_afresh
+                is_fresh = self._options.pull or self._options.no_cache or self._options.no_build or service.builds_afresh
                 is_fresh = is_fresh or promotion is not None
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
+            if before is None:
+                service.risks += anonymous.find_abandoned(lookups, service.spec, leaving)
+            else:
+                self._planner.hidden_files += hiddenfiles.describe_hidden_files(lookups, before.spec, service.spec)
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
+        if not self._options.dry_run:
+            self._latest = LatestImages(lookups, (service.spec for service in unpinned.services))
         exposure.complete()
-        if exposure.refusals:
-            raise refusal("", exposure.refusals)
+        if refusals := [*exposure.refusals, *members.find_refusals(lookups, stack, current)]:
+            raise refusal("", refusals)
         self._planner.standing_notes += exposure.notes
+        if self._options.dry_run or self._options.yes:  # no question will show them
+            self._planner.notes += [text.removesuffix(".") for text in self._planner.hidden_files]
         self._planner.lost_outbound = exposure.lost_outbound
         stack.nodes, stack.this_node = nodes, self._info.swarm.node_id
         self._planner.notes += _fit_to_nodes(lookups, stack, current, networks)
@@ -287,7 +311,7 @@ class FilePhases:
             lost = accesscontrol.lost_protections(before.spec, service.spec)
             self._planner.notes += [f"{service.spec.name}: {text}" for text in lost]
         self._planner.notes += service.warnings
-        if self._args.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
+        if self._options.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
             self._planner.notes.append(f"{service.spec.name}: {NOT_BUILT}")
 
     def _selected_entries(self, stack: Stack) -> Json:
@@ -296,7 +320,7 @@ class FilePhases:
         return {key: entry for key, entry in self._config["services"].items() if service_name(stack.name, key) in names}
 
     def _entries_to_build(self, stack: Stack) -> Json:
-        return {} if self._args.no_build or self._promotion is not None else self._selected_entries(stack)
+        return {} if self._options.no_build or self._promotion is not None else self._selected_entries(stack)
 
 
 def _build_of(spec: ServiceSpec) -> str:
@@ -370,6 +394,10 @@ def _find_orphans(project: Project, stack: str, others: set[str]) -> list[str]:
     return sorted(others - {service_name(stack, key) for key in project.all_services()}) if others else []
 
 
+def is_on_manager(client: Client, info: SystemInfo) -> bool:
+    return client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
+
+
 def describe_workstation(
     client: Client,
     project: Project,
@@ -377,10 +405,9 @@ def describe_workstation(
     stack: str,
     current: Mapping[str, Deployed],
     history: StackHistory,
-    args: FileOptions,
+    options: FileOptions,
 ) -> Workstation:
-    is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
-    is_manager = is_here and not args.no_project_mounts
+    is_manager = is_on_manager(client, info) and not options.no_project_mounts
     specs = {name: service.spec for name, service in current.items()}
     mounts = (mount for spec in specs.values() for mount in spec.task_template.container_spec.mounts)
     return Workstation(
@@ -389,9 +416,9 @@ def describe_workstation(
         is_project_path=project.is_project_path,
         copy_of=cache(partial(_copy_from_project, project)),
         is_manager=is_manager,
-        copies_writable=args.copy_project_mounts,
+        copies_writable=options.copy_project_mounts,
         writable_copies=origin.find_writable_copies(history),
-        drops_unsupported=args.ignore_unsupported,
+        drops_unsupported=options.ignore_unsupported,
         bound=frozenset(mount.source for mount in mounts if mount.type == "bind" and is_manager),
         versioning=versioning_of(client, info, stack),
         paths=describe_paths(client, project, stack, specs),
@@ -407,26 +434,26 @@ def _copy_from_project(project: Project, path: str) -> Copy | None:
 
 
 def _translate_selected(
-    name: str, config: Json, workstation: Workstation, notes: list[str], args: FileOptions
+    name: str, config: Json, workstation: Workstation, notes: list[str], options: FileOptions
 ) -> Stack:
     """The selected services. Adds to `notes`."""
     stack, findings = translate(name, config, workstation)
-    named = {service_name(name, key) for key in args.services or config["services"]}
+    named = {service_name(name, key) for key in options.services or config["services"]}
     for service in stack.services:
-        service.force = args.force_recreate and service.spec.name in named
-    chosen = named if args.no_deps else selection.with_dependencies(stack, named)
+        service.force = options.force_recreate and service.spec.name in named
+    chosen = named if options.no_deps else selection.with_dependencies(stack, named)
     for key in config["services"]:
         if service_name(name, key) not in chosen:
             findings.forget(f"services.{key}")
     if findings.data_loss:
-        entries = findings.data_loss + ([] if args.ignore_unsupported else findings.unsupported)
+        entries = findings.data_loss + ([] if options.ignore_unsupported else findings.unsupported)
         advice = "Change the file. --ignore-unsupported does not drop a writable mount, because its data would be lost"
         raise refusal(", because a swarm cannot apply these keys", entries, advice)
-    if findings.unsupported and not args.ignore_unsupported:
+    if findings.unsupported and not options.ignore_unsupported:
         advice = "Change the file, or deploy without them: --ignore-unsupported"
         raise refusal(", because a swarm cannot apply these keys", findings.unsupported, advice)
     notes += [*findings.notes, *(f"{finding} (ignored)" for finding in findings.unsupported)]
-    stack.is_awaited = not args.detach
-    stack.allows_unknown_labels = args.allow_unknown_labels
+    stack.is_awaited = not options.detach
+    stack.allows_unknown_labels = options.allow_unknown_labels
     stack.unselected = [service.spec for service in stack.services if service.spec.name not in chosen]
     return selection.select_services(stack, chosen)

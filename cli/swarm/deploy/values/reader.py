@@ -35,10 +35,10 @@ class Reader:
         environment: Mapping[str, str],
         stored: Stored,
         history: StackHistory,
-        args: FileOptions,
+        options: FileOptions,
     ) -> None:
         """Raises InvalidArgument."""
-        if args.env_file:
+        if options.env_file:
             raise InvalidArgument(
                 f"nothing was deployed: the swarm stores the values of {stack}, so --env-file would replace them. "
                 "Change one with shoal env set, or name the stack that the file is for"
@@ -49,24 +49,24 @@ class Reader:
         """The copied files that not every user can read any more."""
         self.lost_files: list[str] = []
         """The private files that the services lose from copied directories."""
-        self._has_file_flag = bool(args.file)
+        self._has_file_flag = bool(options.file)
         layout = stored.layout
-        root = find_root(stored, args.file)
+        root = find_root(stored, options.file)
         if stored.is_admin:  # the managers check the grants of other clients
-            require_confirmed_layout(stack, environment, stored, history, args)
-        files = args.file or list_recorded_files(stack, layout, root)
-        self.profiles = args.profile or layout.profiles
+            require_confirmed_layout(stack, environment, stored, history, options)
+        files = options.file or list_recorded_files(stack, layout, root)
+        self.profiles = options.profile or layout.profiles
         self.checkout = Checkout(stack, environment, stored, root=root, files=files, profiles=self.profiles)
         sources = self.checkout.sources
         refuse_untrusted(trust.find_local_choices(sources.references, stored, is_complete=sources.is_complete))
         renames.refuse_replacements(self.checkout, renames.find_replacements(self.checkout))
         local = self._read_local_env_files(environment)
         self._check_shell(local)
-        self.project, self.config = self.checkout.load(args.services)
+        self.project, self.config = self.checkout.load(options.services)
         self._note_ignored(local)
         self._note_outside()
         self.notes += self.checkout.describe_private_configs(self.config)
-        self._note_flags(args)
+        self._note_flags(options)
 
     @property
     def shell_variables(self) -> list[str]:
@@ -144,11 +144,11 @@ class Reader:
             if path.is_file():
                 self.notes.append(f"{path}: is outside the project, so its values come from this machine")
 
-    def _note_flags(self, args: FileOptions) -> None:
+    def _note_flags(self, options: FileOptions) -> None:
         layout = self.stored.layout
         if [self.checkout.name_of(file) for file in self.checkout.files] != layout.files:
             self.notes.append(f"-f replaces the recorded Compose files for this deployment: {', '.join(layout.files)}")
-        if args.profile and layout.profiles and sorted(args.profile) != sorted(layout.profiles):
+        if options.profile and layout.profiles and sorted(options.profile) != sorted(layout.profiles):
             self.notes.append(f"--profile replaces the recorded ones for this deployment: {', '.join(layout.profiles)}")
 
     def find_uses(self, stack: Stack, workstation: Workstation, history: StackHistory) -> dict[str, ServiceUses]:
@@ -240,13 +240,13 @@ def _is_own_choice(project: Project, stored: Stored, history: StackHistory) -> b
 
 
 def require_confirmed_layout(
-    stack: str, environment: Mapping[str, str], stored: Stored, history: StackHistory, args: FileOptions
+    stack: str, environment: Mapping[str, str], stored: Stored, history: StackHistory, options: FileOptions
 ) -> None:
     """Raises InvalidArgument."""
     if not stored.is_foreign(stored.layout.certificate):
         return
     has_own_files = _is_own_choice(Project(stack, environment), stored, history)
-    if flags := trust.list_unconfirmed_flags(stored, args, has_own_files=has_own_files):
+    if flags := trust.list_unconfirmed_flags(stored, options, has_own_files=has_own_files):
         raise InvalidArgument(
             f"nothing was changed: the certificate {stored.layout.certificate} has chosen the files of {stack}. "
             f"If they are right, confirm them: shoal env import --stack {stack} {' '.join(flags)}"

@@ -60,7 +60,7 @@ _WITHOUT_LOCAL_FILES: Final[tuple[Place, ...]] = (
 """Beside the harmless ones. Any other key counts as a path, so that a new key of Compose opens no gap."""
 
 
-def list_unconfirmed_flags(stored: Stored, args: FileOptions, *, has_own_files: bool) -> list[str]:
+def list_unconfirmed_flags(stored: Stored, options: FileOptions, *, has_own_files: bool) -> list[str]:
     """Returns the flags for the recorded files and profiles that another client's certificate has chosen, unless the
     command names them itself. They could add privileges, or have an import store any local file.
 
@@ -68,9 +68,9 @@ def list_unconfirmed_flags(stored: Stored, args: FileOptions, *, has_own_files: 
     """
     layout = stored.layout
     is_named = (
-        (args.file or has_own_files)
-        and (args.profile or not layout.profiles)
-        and (args.env_file or layout.variable_files == [".env"])
+        (options.file or has_own_files)
+        and (options.profile or not layout.profiles)
+        and (options.env_file or layout.variable_files == [".env"])
     )
     if is_named:
         return []
