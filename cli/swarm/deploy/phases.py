@@ -153,7 +153,9 @@ class FilePhases:
         self._planner.standing_notes += [
             f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._options.prune
         ]
-        removals = pruning.order_removals(stack, current, orphans if self._options.prune else [], detach=self._options.detach)
+        removals = pruning.order_removals(
+            stack, current, orphans if self._options.prune else [], detach=self._options.detach
+        )
         self._planner.notes += removals.notes
         self._planner.notes += counts.inherit(stack, current, [*removals.first, *removals.last])
         self._planner.known_warnings = set(history.warnings) if current else set()
@@ -282,10 +284,14 @@ class FilePhases:
         for service in stack.services:
             before = current.get(service.spec.name)
             if service.spec.name not in taken:
-                self._planner.standing_notes.append(images.pin(lookups, service, before, builds, pull=self._options.pull))
+                self._planner.standing_notes.append(
+                    images.pin(lookups, service, before, builds, pull=self._options.pull)
+                )
             with deferred.container_labels(service, before):
                 self._planner.standing_notes += deferred.name_anonymous_volumes(lookups, service, before, last_specs)
-                is_fresh = self._options.pull or self._options.no_cache or self._options.no_build or service.builds_afresh
+                is_fresh = (
+                    self._options.pull or self._options.no_cache or self._options.no_build or service.builds_afresh
+                )
                 is_fresh = is_fresh or promotion is not None
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
             if before is None:

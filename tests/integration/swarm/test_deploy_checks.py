@@ -62,7 +62,7 @@ def test_a_version_that_listens_on_loopback_does_not_replace_the_site(project):
     serving = running(project)
     project.environment["LISTEN"] = "127.0.0.1:80"
     printed = project.deploy("s", "--timeout=6", status=1)
-    assert "s_web: failed, rolled back" in printed
+    assert "s_web: rolled back" in printed
     assert "the program listens on 127.0.0.1:80. Let it listen on 0.0.0.0:80" in printed
     assert serving[0] in running(project)
 
@@ -72,7 +72,9 @@ def test_the_end_of_maintenance_fails_if_no_task_accepts_connections(project):
     project.environment["LISTEN"] = "127.0.0.1:80"
     assert "port 8098/tcp refuses connections" in project.deploy("s")
     project.write({"compose.yaml": SITE})
-    assert "s_web: no task accepts connections to port 80" in project.deploy("s", status=1)
+    printed = project.deploy("s", "--timeout=8", status=1)
+    assert "no task accepts connections to port 80" in printed
+    assert "s is live but broken" in printed
 
 
 def test_deploy_reports_mistakes_that_the_file_and_the_host_show(project):

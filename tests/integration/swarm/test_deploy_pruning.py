@@ -29,7 +29,7 @@ def names(api):
 
 def test_a_login_service_is_removed_last(api, project):
     project.write({"compose.yaml": SITE + LOGIN})
-    project.deploy("s")
+    project.deploy("s", "--allow-broken-addresses")  # the login service has no route
     project.write({"compose.yaml": SITE.replace("sleep 1d", "sleep 2d")})
     assert "s_auth: is not removed yet" in project.deploy("s", "--prune", "--detach", "--dry-run")
     printed = project.deploy("s", "--prune", "--yes")
@@ -40,7 +40,7 @@ def test_a_login_service_is_removed_last(api, project):
 def test_a_login_service_stays_while_a_canary_waits(api, project):
     site = SITE.replace("deploy: {", "deploy: {replicas: 2, ") + '      shoal.canary: "1"\n'
     project.write({"compose.yaml": site + LOGIN})
-    project.deploy("s")
+    project.deploy("s", "--allow-broken-addresses")
     project.write({"compose.yaml": site.replace("sleep 1d", "sleep 2d")})
     for _ in range(2):
         assert "s_auth: is not removed yet" in project.deploy("s", "--prune", "--yes")

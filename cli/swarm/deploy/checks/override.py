@@ -5,9 +5,7 @@ on this machine. On the manager it has the settings of that host, so there it is
 """
 
 from __future__ import annotations
-from cli.swarm.deploy.options import FileOptions
 
-import argparse
 import os
 import shlex
 
@@ -18,6 +16,7 @@ from cli import output
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project
 from cli.swarm.deploy.lock import history_of
+from cli.swarm.deploy.options import FileOptions
 from cli.swarm.deploy.swarm import services_of
 
 
@@ -25,7 +24,9 @@ def choose_project(client: Client, options: FileOptions, *, is_on_manager: bool)
     """Raises InvalidArgument if the stack may run with the file, because it would lose those settings."""
 
     def open_project(files: list[str]) -> Project:
-        return Project(options.name, client.environment, files=files, env_files=options.env_file, profiles=options.profile)
+        return Project(
+            options.name, client.environment, files=files, env_files=options.env_file, profiles=options.profile
+        )
 
     project = open_project(options.file)
     override = "" if is_on_manager else project.find_implied_override()

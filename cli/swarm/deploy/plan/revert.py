@@ -246,7 +246,7 @@ class Revert:
             elif spec.name not in present.specs and _has_no_replicas(earlier[spec.name]):
                 self.notes.append(f"{spec.name}: had no replicas then, and gets those of the service that it replaces")
             if BACKUP in now.labels and BACKUP not in spec.labels:
-                self.notes.append(f"{spec.name}: is no longer backed up by its label, because that revision lacks {BACKUP}")
+                self.notes.append(f"{spec.name}: loses its own backups, because that revision lacks {BACKUP}")
         whole = build_stack(name, [*wanted, *(earlier[job] for job in sorted(self._jobs))], specs, new_files)
         whole = replace(whole, is_rollback=True, running=set(present.running))
         differing = [spec.name for spec in wanted if spec != present.specs.get(spec.name)]
