@@ -172,7 +172,11 @@ class _Decision:
             has_timed_out = is_late or (state.stage is Stage.ADDRESSES and self._now > state.deadline)
             state.deadline = self._now + (0 if has_timed_out else self._terms.timeout_s)
         state.stage, state.returning = Stage.RESTORATION, frozenset(returning).difference(spared)
-        passed = {name for name in self._list_in_phase(Phase.DONE) if not self._has_crashed(name)}
+        # An unchanged service is finished also if it does not run.
+        running = (
+            name for name, seen in self._seen.services.items() if seen.is_awaited or seen.progress.phase is Phase.DONE
+        )
+        passed = {name for name in running if state.services[name].phase is Phase.DONE and not self._has_crashed(name)}
         left = [Reason(Code.LEFT_RUNNING, {"service": name}) for name in sorted(spared) if not self._facts[name].is_new]
         restoration = Restoration(
             returning=sorted(state.returning),
