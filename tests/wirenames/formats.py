@@ -14,6 +14,7 @@ from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
 from api.rules import taskerrors
 from api.types import (
+    access,
     accesslog,
     audit,
     firewall,
@@ -108,6 +109,7 @@ FILES_AND_MESSAGES = {
     "peer data changes": readiness.TaskIds,
     "peer failure": peers.PeerFailure,
     "peer firewall": firewall.FirewallRequest,
+    "peer revocations": access.Revocations,
     "peer greeting": peers.PeerGreeting,
     "peer hello": peers.PeerHello,
     "raft key file": raftkeys._File,
