@@ -5,6 +5,7 @@ Invariant: a task that may still run somewhere is never deleted: its node would 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 
 from api.types.objects import Cluster, Node, Task, TaskState
@@ -13,6 +14,8 @@ from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 
 DEFAULT_HISTORY = 5
+LINGER_S = 0.25
+"""Changes are collected for this time, so that a large update costs few sweeps."""
 
 
 def reap(tasks: Sequence[Task], nodes: Mapping[str, Node], history: int) -> list[Task]:
@@ -89,6 +92,8 @@ class Reaper:
                 self._slots.update(
                     _slot_key(change.new) for change in changed if not change.old and change.new.service_id
                 )
+                if self._slots:
+                    await asyncio.sleep(LINGER_S)
 
     async def sweep(self) -> None:
         """Reap every changed slot."""
