@@ -14,6 +14,8 @@ class DataService(Api, kw_only=True):
     spec: ServiceSpec
     project_paths: list[str] = []
     """Those of its paths that are in the project's directory on the manager."""
+    home_paths: list[str] = []
+    """Those of `project_paths` that contain the user's home directory. It has keys, so no default backup has them."""
     external_volumes: list[str] = []
 
 

@@ -171,6 +171,8 @@ class SiteReport(Api, kw_only=True):
     """Which default backups have failed or are overdue, and why."""
     removed_services: dict[str, int] = {}
     """By name, the number of default snapshots that each removed service has left."""
+    directories: list[str] = []
+    """The paths of nodes that backups include, or will once the site has a repository."""
     missing_builds: list[str] = []
     services: int = 0
     missing_data: list[MissingData] = []

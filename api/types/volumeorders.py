@@ -127,6 +127,10 @@ class BackupOrder(Record, frozen=True, kw_only=True):
     """No label has asked for it. It spares the node's disk, and has its own tag for the retention."""
     optional: list[str] = []
     """The volumes and binds that no label names. The node leaves out those that are no plain directories."""
+    is_damaged: bool = False
+    """A check has found damage in the repository, which the new snapshot may share."""
+    freeze_timed_out: bool = False
+    """As in `BackupStatus`."""
 
 
 class VolumeOrders(Record, frozen=True, kw_only=True):
@@ -183,6 +187,7 @@ class VolumeReport(Record, frozen=True, kw_only=True):
     """Of `BackupOrder.optional`."""
     damaged: bool = False
     """A check has found damage."""
+    freeze_timed_out: bool = False
 
 
 class VolumeReported(Record, frozen=True, kw_only=True):

@@ -105,7 +105,7 @@ class RestoreOrder(Record, frozen=True, kw_only=True):
     is_replicated: bool = False
     """The snapshot is of a member of a replicated service, so those of the other members have the same data."""
     directory: str = ""
-    """Restore the one name to this path of the host, which must have no data, and not into a volume."""
+    """Restore the one name to this path of the host, and not into a volume. `replace` sets its files aside."""
 
 
 class Query(Record, frozen=True, kw_only=True):

@@ -23,7 +23,7 @@ from api.types.volumepeers import Snapshot
 from base.supervise import run_alongside
 from daemon.site import state
 from daemon.site.host import Host, check_blob
-from daemon.site.repository import BLOBS, STATE, SiteRepository
+from daemon.site.repository import BLOBS, STATE, TAG, SiteRepository
 from manager.manager import Manager
 from manager.site import contents, schedule, snapshots
 from manager.site.schedule import Changes, RunResult
@@ -174,6 +174,8 @@ class SiteBackups:
                 services=len(services),
             )
             snapshot = await repository.save(directory, facts)
+            if backup.damaged:
+                snapshot = await repository.mark_if_damaged(snapshot, TAG)
             size = sum(path.stat().st_size for path in (directory / BLOBS).iterdir())
         log.info("site backup finished snapshot=%s", snapshot)
         missing = [service for service in services if not set(contents.needed_builds(view, service)).issubset(builds)]
@@ -183,7 +185,12 @@ class SiteBackups:
         if not schedule.is_check_due(backup, now):
             return result
         try:
-            await self._verify_snapshot(repository, snapshot, settings.key, size)
+            try:
+                await self._verify_snapshot(repository, snapshot, settings.key, size)
+            except Damaged:
+                with suppress(ShoalError):
+                    await repository.mark_as_damaged([snapshot], TAG)
+                raise
             if schedule.reads_share(backup):
                 share = schedule.share_to_check(backup, await repository.count_packs())
                 result = result._replace(shares=share[1])
@@ -204,6 +211,9 @@ class SiteBackups:
         recorded = {service.id: snapshots_in_site(service) for service in self._store.view().all(Service)}
         listed = await repository.snapshots()
         present = {snapshot.id[:8] for snapshot in listed}
+        if any(snapshot.damaged for snapshot in listed):
+            # They are not lost, and a backup at once would reuse the same files.
+            present |= await repository.list_first_ids()
 
         def drop(service_id: str, lost: set[str], batch: Batch) -> None:
             service, stored = batch.view.get(Service, service_id), batch.view.site_backup()

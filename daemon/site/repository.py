@@ -13,9 +13,9 @@ from api.rules.backups import format_retention_flags
 from base.clock import parse_time
 from base.text import parse_whole_number
 from manager.site.snapshots import SiteSnapshot
-from worker.volumes.restic import FAILED, ListedSnapshot, Restic, decoded_output
+from worker.volumes.restic import DAMAGED, FAILED, SITE_TAG, ListedSnapshot, Restic, decoded_output
 
-TAG: Final = "shoal-site"
+TAG: Final = SITE_TAG
 STATE: Final = "state"
 BLOBS: Final = "blobs"
 
@@ -72,4 +72,5 @@ def _to_site_snapshot(listed: ListedSnapshot) -> SiteSnapshot:
         stated_term=parse_whole_number(dict(pairs).get("term", "")),
         services=parse_whole_number(dict(pairs).get("services", "")),
         failed=TAG + FAILED in listed.tags,
+        damaged=DAMAGED in listed.tags,
     )

@@ -22,14 +22,14 @@ from daemon.features.volumes.api import PATHS_MAX, VolumeApi
 from daemon.features.volumes.listing import snapshot_time_text
 from daemon.site.repository import SiteRepository
 from manager.data.failedbackups import describe_damaged, describe_skipped, without_failed
-from manager.labels.backuppolicy import is_project_directory, uses_site_repository
+from manager.labels.backuppolicy import has_default, is_project_directory, uses_site_repository
 from manager.manager import Manager
 from manager.site import coverage, data
 from manager.site.coverage import Piece, Snapshots
 from manager.site.data import NodePlace, Source
 from manager.site.report import time_text
 from manager.store.view import View
-from manager.volumes.backups import repository_of
+from manager.volumes.backups import repository_of, with_last_label
 from manager.volumes.targets import is_ready, other_set_on, serving_nodes
 
 POLL_S: Final = 0.1
@@ -54,6 +54,8 @@ class Item:
     """A sentence about a failed backup that is newer than `source`."""
     name_in_snapshot: str = ""
     """Of a directory."""
+    had_files: bool = False
+    """The directory had files before this attempt."""
 
 
 class SiteVolumes:
@@ -75,7 +77,9 @@ class SiteVolumes:
         self._others: list[Piece] = []
         """The data for which no service waits."""
         self._repositories: dict[str, Repository] = {}
-        """By service name."""
+        """By snapshot ID."""
+        self._unread: list[str] = []
+        """A sentence for each repository of a dropped label that cannot be read."""
         self.newer_elsewhere: list[str] = []
         """A sentence for each piece of which another of the site's swarms has a newer snapshot."""
 
@@ -109,15 +113,18 @@ class SiteVolumes:
             piece, current = pieces[item.place], data.current_set(new, item.place, item.members)
             failures = [errors[member.service] for member in item.members if member.service in errors]
             is_there = (item.node_id, item.place.name) in existing
+            is_of_project = any(is_project_directory(use.service, item.place.name) for use in piece.uses)
             if current is not None:
                 item.state, item.node_id = PRESENT, current.node_id
-            elif item.place.is_directory and is_there:
+            elif item.place.is_directory and is_there and not (is_of_project and piece.source is not None):
                 item.state = PRESENT
             elif item.place.is_directory and piece.source is not None:
                 item.name_in_snapshot = _find_name_in_snapshot(piece, piece.source)
                 item.skipped = describe_skipped(listed[piece.source.member.service], piece.source.snapshot)
-                if any(is_project_directory(use.service, item.place.name) for use in piece.uses):
-                    item.state, item.source = RESTORE, piece.source
+                if is_of_project:
+                    # Files there may come from a checkout. Only the node can tell them from the data.
+                    item.state, item.source, item.had_files = RESTORE, piece.source, is_there
+                    item.message = "it has files: unless they are its data, move it aside" if is_there else ""
                 else:  # it has a backup, so --allow-empty-volumes for another service must not start this one empty
                     item.state, item.message = FAILED, _describe_manual_restore(new, item, piece.source)
             elif piece.source is not None:
@@ -200,8 +207,28 @@ class SiteVolumes:
             if isinstance(result, ShoalError):
                 errors[name] = result.message
             else:
-                snapshots[name], self._repositories[name] = result, repository
+                snapshots[name] = sorted([*result, *await self._list_former(name)], key=lambda one: one.time)
+                self._repositories |= {snapshot.id: repository for snapshot in result}
         return snapshots, errors
+
+    async def _list_former(self, name: str) -> list[Snapshot]:
+        """After a label with its own repository was dropped, that one may still have the newest snapshots."""
+        service = self._old.service_named(name)
+        if service is None or not has_default(service):
+            return []
+        former = with_last_label(self._old, service)
+        if uses_site_repository(former):
+            return []
+        try:
+            own = replace(repository_of(self._old, former), read_only=True)
+            result = await self._list_snapshots(own)
+        except ShoalError as error:
+            result = error
+        if isinstance(result, ShoalError):
+            self._unread.append(f"the earlier repository of {name} may have newer data: {result.message}")
+            return []
+        self._repositories |= {snapshot.id: own for snapshot in result}
+        return result
 
     async def _list_snapshots(self, repository: Repository) -> list[Snapshot] | ShoalError:
         try:
@@ -272,29 +299,41 @@ class SiteVolumes:
                     item.state, item.message = FAILED, error.message
 
     async def _restore_directories(self, items: list[Item]) -> None:
-        """The outer ones come first, and bring those within them along."""
+        """The outer ones come first, and bring those within them along, unless these have newer snapshots."""
         done: list[Item] = []
         for item in sorted(items, key=lambda item: PurePosixPath(item.place.name)):
             path, source = PurePosixPath(item.place.name), item.source
             assert source is not None
-            if outer := next((other for other in done if path.is_relative_to(other.place.name)), None):
-                item.state, item.message, item.source = outer.state, outer.message, outer.source
-                continue
+            outer = next((other for other in reversed(done) if path.is_relative_to(other.place.name)), None)
             order = RestoreOrder(snapshot=source.snapshot.id, names={item.name_in_snapshot: ""}, directory=str(path))
             try:
-                await self._api.restore_directory(item.node_id, self._repositories[source.member.service], order)
-                item.state = PRESENT
+                if outer is not None and (outer.state == FAILED or await self._came_along(item, outer)):
+                    item.state, item.message, item.source = outer.state, outer.message, outer.source
+                    continue
+                # Files that were not there before are the older ones of the outer directory's snapshot.
+                order = replace(order, replace=outer is not None and not item.had_files)
+                await self._api.restore_directory(item.node_id, self._repositories[source.snapshot.id], order)
+                item.state, item.message = PRESENT, ""
             except ShoalError as error:
                 manual = _describe_manual_restore(self._manager.store.view(), item, source)
                 item.state, item.message = FAILED, f"{error.message}. {manual}"
             done.append(item)
+
+    async def _came_along(self, inner: Item, outer: Item) -> bool:
+        """Whether the outer directory has brought files for the inner one that are as new as its own snapshot."""
+        assert inner.source is not None
+        assert outer.source is not None
+        if data.rank_source(inner.source, self._owners) < data.rank_source(outer.source, self._owners):
+            return False
+        rows = (await self._api.list_directories(PathsBody(paths=[inner.place.name]))).volumes
+        return any(row.node_id == inner.node_id for row in rows)
 
     async def _restore(self, source: Source, items: list[Item]) -> None:
         volume_set = await self._idle_set(source.member)  # an interrupted restore may have begun its last step
         missing = [item for item in items if not self._has_arrived(item)]
         if not missing:
             return
-        repository = self._repositories[source.member.service]
+        repository = self._repositories[source.snapshot.id]
         body = BackupBody(
             name=source.member.service,
             slot=source.member.slot,
@@ -369,6 +408,7 @@ class SiteVolumes:
 
     def notes(self) -> Iterator[str]:
         yield from self.newer_elsewhere
+        yield from self._unread
         yield from dict.fromkeys(item.skipped for item in self._items if item.skipped)
         for item in self._items:
             if item.newer is not None:

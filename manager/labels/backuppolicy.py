@@ -63,8 +63,8 @@ def find_older_node(view: View) -> Node | None:
 def covers(service: Service, mount: Mount) -> bool:
     """Whether the service's backups include this named volume or directory."""
     spec = service.spec
-    if backuplabels.covers_mount(spec.labels, mount):
-        return True
+    if BACKUP in spec.labels:  # more data would change the tag by which its retention finds the earlier snapshots
+        return backuplabels.covers_mount(spec.labels, mount)
     if DEPLOYED_BY not in spec.labels or ONE_OFF_LABEL in spec.labels:
         return False
     if mount.read_only or disposable.covers_path(spec.labels, mount.target):
@@ -104,6 +104,12 @@ def _expand(service: Service, slot: int, mount: Mount) -> str:
         return templates.expand(mount.source, known, "mount")
     except InvalidArgument:  # the node rejects such a task
         return ""
+
+
+def list_directories(view: View) -> list[str]:
+    """The host directories that backups include, or will once the site has a repository."""
+    mounts = (mount for service in view.all(Service) for mount in _covered_mounts(service, None, "bind"))
+    return sorted(set(map(place_of, mounts)))
 
 
 def max_freeze_ns(service: Service) -> int:

@@ -167,7 +167,7 @@ def _assess_place(
             data.source_of(view, NodePlace(place.node_id, name_in_snapshots(use)), [use.member], snapshots, owners)
             for use in filter(_is_scheduled, uses)
         ]
-        source = next(filter(None, sources), None)
+        source = min(filter(None, sources), key=lambda one: data.rank_source(one, owners), default=None)
     else:
         source = data.source_of(view, place, members, snapshots, owners)
     if source is not None:
@@ -214,7 +214,7 @@ def _add_bind(use: Use) -> str:
     labels = use.service.spec.labels
     paths = ",".join([*backuplabels.included_binds(labels), "PATH"])
     action = "set the label" if BACKUP in labels else f"add the labels {BACKUP}=@daily and"
-    if DEPLOYED_BY in labels and not (use.service.data and use.service.data.project_paths):
+    if DEPLOYED_BY in labels and BACKUP not in labels and not (use.service.data and use.service.data.project_paths):
         action = f"{_DEPLOY_AGAIN} {action}"  # release 0.9.0 has not recorded which paths are the project's
     return f"{action} {backuplabels.BINDS}={paths} (a single file belongs in a config)"
 

@@ -161,7 +161,12 @@ def _named_sources(
         for snapshot in snapshots.get(member.service, ()):
             if snapshot.name in names and snapshot.owner in owners and place.name in snapshot.volumes:
                 candidates.append(Source(member, snapshot))
-    return sorted(candidates, key=lambda source: (owners.index(source.snapshot.owner), -source.snapshot.time))
+    return sorted(candidates, key=lambda source: rank_source(source, owners))
+
+
+def rank_source(source: Source, owners: Sequence[str]) -> tuple[int, int]:
+    """The lowest has the latest data. Clocks are compared only within a swarm."""
+    return owners.index(source.snapshot.owner), -source.snapshot.time
 
 
 def _with_earlier_names(old: View, member: Member) -> set[Member]:

@@ -10,6 +10,7 @@ from api.types.overview import Problem
 from api.types.site import CHECK_HINT, DATA_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
 from base.clock import rfc3339nano
 from manager.controlapi.pendingreasons import format_duration
+from manager.labels import backuppolicy
 from manager.site import contents, coverage
 from manager.site.schedule import OVERDUE_NS
 from manager.spec.checks import as_warning, swarm_problem
@@ -28,6 +29,7 @@ def report(view: View, now: int = 0) -> SiteReport:
         rehearsal=view.is_rehearsal,
         services=len(services),
         missing_data=missing,
+        directories=backuppolicy.list_directories(view),
         unprotected=sorted({name for row in missing if row.state in (NO_BACKUP, SCHEDULED) for name in row.services}),
         scheduled=sorted({name for row in missing if row.state == SCHEDULED for name in row.services}),
         held=sorted(service.spec.name for service in services if service.id in held),

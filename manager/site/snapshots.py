@@ -32,6 +32,8 @@ class SiteSnapshot(NamedTuple):
     services: int | None = None
     failed: bool = False
     """Its backup has failed, so it may not restore. It still shows which swarm is the site."""
+    damaged: bool = False
+    """It counts as failed, because it needs a file in which a check has found damage."""
 
     @property
     def term(self) -> int:
@@ -94,7 +96,7 @@ def _has_outlived(one: SiteSnapshot, other: SiteSnapshot) -> bool:
 def choose_snapshot(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> SiteSnapshot:
     """The wanted one, or the newest of the site that has this key. `snapshots`: the oldest first.
 
-    That of a failed backup is chosen only if its swarm has no other.
+    That of a failed backup is chosen only if its swarm has no other, and a damaged one never.
 
     Raises NotFound, and InvalidArgument wherever the choice would be a guess.
     """
@@ -116,8 +118,10 @@ def choose_snapshot(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "
         if other.owner != newest.owner and not was_replaced:
             raise InvalidArgument(f"the key fits the backups of several swarms: {CHOOSE}")
     # Only among this swarm's: an earlier swarm's state would also bring back that swarm's older data.
-    good = [snapshot for snapshot in own if snapshot.owner == newest.owner and not snapshot.failed]
-    return good[-1] if good else newest
+    usable = [snapshot for snapshot in own if snapshot.owner == newest.owner and not snapshot.damaged]
+    if not usable:
+        raise InvalidArgument(f"a check has found damage in all backups of the state. To try one, {CHOOSE}")
+    return ([snapshot for snapshot in usable if not snapshot.failed] or usable)[-1]
 
 
 def describe_skipped(snapshots: Sequence[SiteSnapshot], chosen: SiteSnapshot) -> list[str]:
@@ -125,7 +129,8 @@ def describe_skipped(snapshots: Sequence[SiteSnapshot], chosen: SiteSnapshot) ->
     newest = [snapshot for snapshot in snapshots if snapshot.owner == chosen.owner][-1]
     if newest == chosen or not newest.failed:
         return []
-    return [f"snapshot {newest.id} has a newer state, but its backup failed. To try it, pass --snapshot {newest.id}"]
+    fault = "a check has found it damaged" if newest.damaged else "its backup failed"
+    return [f"snapshot {newest.id} has a newer state, but {fault}. To try it, pass --snapshot {newest.id}"]
 
 
 def find_irreplaceable(

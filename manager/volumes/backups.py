@@ -84,12 +84,22 @@ def repository_with(view: View, location: str, secret_name: str) -> Repository:
 def last_repository_of(view: View, service: Service) -> Repository:
     """Return the repository with the service's snapshots, also after a rollback has dropped its labels. Raises as
     `repository_of`."""
+    site = view.site_backup()
+    if site is not None and backuppolicy.has_default(service):
+        statuses = [service.slots[number].backup for number in defaultbackups.select_slots(view, service)]
+        found = {status.repository_id if status.snapshot else "" for status in statuses if status is not None}
+        if found == {site.settings.repository_id}:
+            return repository_of(view, service)
+    return repository_of(view, with_last_label(view, service))
+
+
+def with_last_label(view: View, service: Service) -> Service:
+    """The service with its latest spec that has a backup label, if there is one."""
     revisions = [revision for revision in view.all(StackRevision) if revision.stack == stack_of(service.spec)]
     revisions.sort(key=lambda revision: revision.number, reverse=True)
     recorded = [spec for revision in revisions for spec in revision.services if spec.name == service.spec.name]
     specs = [spec for spec in (service.spec, service.previous_spec, *recorded) if spec and BACKUP in spec.labels]
-    has_default = view.site_backup() is not None and backuppolicy.has_default(service)
-    return repository_of(view, replace(service, spec=specs[0]) if specs and not has_default else service)
+    return replace(service, spec=specs[0]) if specs else service
 
 
 def stored_repository(view: View, location: str, credentials: bytes) -> Repository:
@@ -383,6 +393,8 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
             share=(status.checked_shares % CHECK_WEEKS + 1, CHECK_WEEKS) if status.checking else None,
             is_default=policy.is_default,
             optional=sorted({*volumes, *binds} - named),
+            is_damaged=bool(repositorychecks.describe_damage(view, status)),
+            freeze_timed_out=status.freeze_timed_out,
         )
         yield status, order
 
@@ -428,4 +440,5 @@ def _record_report(status: BackupStatus, report: VolumeReport, now: int) -> Back
     if report.snapshot and status.repository_id not in ("", report.repository_id):  # as with --new-repository
         after = replace(after, check_error="", damaged=False)
     left_out = [name[:255] for name in report.left_out[:100]] if report.done else status.left_out
-    return replace(after, has_copied=report.has_copied, left_out=left_out)
+    timed_out = report.freeze_timed_out or (status.freeze_timed_out and not report.snapshot)
+    return replace(after, has_copied=report.has_copied, left_out=left_out, freeze_timed_out=timed_out)

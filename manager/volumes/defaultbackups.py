@@ -45,29 +45,42 @@ def _mounted(service: Service, number: int, template: TaskSpec | None = None) ->
 
 def contents_of(view: View, service: Service, number: int, template: TaskSpec | None = None) -> Contents:
     """What the slot's next snapshot has. The default leaves out data that a label of another service covers, because
-    that label says when its containers may be frozen, and where the data may be sent."""
+    that label says when its containers may be frozen, and where the data may be sent. Other shared data
+    belongs to its oldest service and first slot, because each backup of it freezes all its users."""
     own = _mounted(service, number, template)
     if BACKUP in service.spec.labels:
         return own
-    home, taken = service.slots[number].home, set()
-    for other in view.all(Service):
-        for other_number, slot in other.slots.items() if BACKUP in other.spec.labels else ():
-            if slot.home == home and not slot.removed_at:
+    home, places, taken = service.slots[number].home, own.places, set()
+    for listed in view.all(Service):
+        other = service if listed.id == service.id else listed
+        # A shortcut: this runs for each pair of services.
+        sources = (mount.source for mount in other.spec.task_template.container_spec.mounts)
+        if not any(source in places or "{{" in source for source in sources):
+            continue
+        for other_number, slot in _slots_with_data(other).items():
+            if slot.home == home and _comes_first(other, other_number, service, number):
                 taken |= _mounted(other, other_number).places
     volumes = [name for name in own.volumes if name not in taken]
     return Contents(volumes, {name: path for name, path in own.binds.items() if path not in taken})
 
 
-def select_slots(view: View, service: Service) -> list[int]:
-    """Those that are backed up: at scale 0, the slots that the service had. Replicas that share all their data get
-    one backup, because each would freeze all of them."""
+def _comes_first(other: Service, other_number: int, service: Service, number: int) -> bool:
+    if BACKUP in other.spec.labels:
+        return not other.slots[other_number].removed_at
+    if is_replicated(other.spec.labels):
+        return False  # only one of its members is backed up
+    return (other.meta.created_at, other.id, other_number) < (service.meta.created_at, service.id, number)
+
+
+def _slots_with_data(service: Service) -> dict[int, SlotStatus]:
+    """At scale 0, the slots that the service had: `shoal run` can still write there."""
     started = {number: slot for number, slot in sorted(service.slots.items()) if slot.home}
-    present = {number: slot for number, slot in started.items() if not slot.removed_at}
-    first: dict[tuple[str, frozenset[str]], int] = {}
-    for number, slot in (present or started).items():
-        if places := contents_of(view, service, number).places:
-            first.setdefault((slot.home, frozenset(places)), number)
-    return list(first.values())
+    return {number: slot for number, slot in started.items() if not slot.removed_at} or started
+
+
+def select_slots(view: View, service: Service) -> list[int]:
+    """Those that are backed up."""
+    return [number for number in _slots_with_data(service) if contents_of(view, service, number).places]
 
 
 def is_suspended(view: View, service: Service) -> bool:
@@ -104,22 +117,17 @@ def with_request(view: View, service: Service, number: int, status: BackupStatus
     contents, present = contents_of(view, service, number), origins.origins_of_slot(view, service, number)
     names = {*contents.volumes, *contents.binds} - set(status.left_out)
     has_all = all(origins.has_data(status.volumes, status.origins, name, present.get(name, "")) for name in names)
-    is_recent = status.taken_at > site.requested_at - RECENT_NS or _is_final(slot, status)
+    is_recent = status.taken_at > site.requested_at - RECENT_NS
     if status.snapshot and not status.error and has_all and is_recent:
         return after
-    return replace(after, started_at=0)
-
-
-def _is_final(slot: SlotStatus, status: BackupStatus) -> bool:
-    """The data of a slot that was scaled away does not change."""
-    return bool(status.snapshot) and 0 < slot.removed_at < status.taken_at
+    return replace(after, started_at=0, freeze_timed_out=False)
 
 
 def may_start(view: View, service: Service, slot: SlotStatus, status: BackupStatus, now: int) -> bool:
     """For a run that is due. A node that is down is a fault of its own, so only a run that is due at once fails."""
     if is_being_deployed(view, service, now):
         return False
-    return not status.started_at or (is_ready(view.get(Node, slot.home)) and not _is_final(slot, status))
+    return not status.started_at or is_ready(view.get(Node, slot.home))
 
 
 def _iter_slots(view: View, services: Iterable[Service]) -> Iterator[tuple[Service, int, SlotStatus]]:
@@ -142,6 +150,10 @@ def list_pending(view: View, site: SiteBackup) -> list[str]:
 
 def find_failures(view: View, now: int) -> dict[str, str]:
     """By slot, why its default backup is missing."""
+    if view.is_site and (node := backuppolicy.find_older_node(view)) is not None:
+        services = filter(backuppolicy.has_default, view.all(Service))
+        names = [f"{service.spec.name}.{number}" for service in services for number in select_slots(view, service)]
+        return dict.fromkeys(sorted(names), f"default backups wait until node {node.shown_name} is upgraded")
     failures = {}
     for service, number, slot in _iter_slots(view, view.all(Service)):
         status, name = slot.backup, f"{service.spec.name}.{number}"
@@ -150,6 +162,6 @@ def find_failures(view: View, now: int) -> dict[str, str]:
         last = max(status.taken_at, status.since, status.started_at if status.left_out and not status.run_id else 0)
         if status.error:
             failures[name] = status.error
-        elif now > DAILY.next(last) + OVERDUE_NS and not _is_final(slot, status):
+        elif now > DAILY.next(last) + OVERDUE_NS:
             failures[name] = "its backup is overdue"
     return dict(sorted(failures.items()))

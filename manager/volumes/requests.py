@@ -266,6 +266,7 @@ def with_backup(
             run = "check" if status.checking else "backup"
             raise Conflict(f"a {run} of {service.spec.name}.{number} is under way; see shoal volume ls")
         status = replace(backups.record_start(status, slot_status, now, new_id()), new_repository=new_repository)
+        status = replace(status, freeze_timed_out=False)  # a user has asked for this freeze
         if status.damaged:  # the user may have repaired the repository
             status = replace(status, checked_at=repositorychecks.AT_ONCE)
         slots[number] = replace(slot_status, backup=status)

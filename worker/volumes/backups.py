@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
+import math
 import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
@@ -19,7 +20,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable
+from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable, Upstream
 from api.types.volumeidentity import origin_of_directory, origin_of_volume
 from api.types.volumeorders import BackupOrder, ServeOrder, VolumeReport
 from api.types.volumepeers import Mode, Snapshot
@@ -33,6 +34,7 @@ from worker.engine.volumes.pruning import is_plain_directory
 from worker.volumes import headroom
 from worker.volumes.copies import Copies
 from worker.volumes.filesystems import has_reflinks
+from worker.volumes.knowndirectories import KnownDirectories
 from worker.volumes.local import LocalVolumes
 from worker.volumes.replica import Replica
 from worker.volumes.repositories import KnownRepositories
@@ -53,6 +55,10 @@ _COPY = "the local copy"
 
 async def _do_nothing(*_: object) -> None:
     pass
+
+
+class FreezeTimedOut(Unavailable):
+    """The containers were frozen for the whole limit, in vain."""
 
 
 class Observer(NamedTuple):
@@ -136,7 +142,8 @@ class Backups:
         missing = [name for name in order.volumes if self._local.store.find(name) is None]
         if missing or not (order.volumes or order.binds):
             raise NotFound(f"volume {', '.join(missing)} does not exist on node {socket.gethostname()}")
-        source = Source(self._local, await self._bind_directories(order), order.container_id)
+        binds = await self._bind_directories(order)
+        source = Source(self._local, binds, order.container_id)
         repository_id = await restic.find(expected=self._known.was_used_before(order))
         self._known.check(order, repository_id)  # before anything is frozen
         # The same path each time, so that plain restic groups the snapshots.
@@ -148,9 +155,10 @@ class Backups:
             await observer.await_turn()
             async with self._repositories.of(order.repository.location):
                 repository_id = repository_id or await restic.find(expected=False) or await restic.create()
-                # restic's cache and its temporary files are on the disk of the copy.
-                disks = [(directory, _COPY), *await _find_repository_disk(order)]
-                snapshot = await _spare_disks(order, restic.back_up(directory, contents), disks)
+                snapshot = await _upload(order, restic, directory, contents)
+        for path in binds.values():
+            with suppress(OSError):  # then a restore asks the user
+                await pathcalls.run(str(path), partial(KnownDirectories(self._cache).remember, path, contents.time))
         await self._known.remember(order.repository.location, repository_id)
         notices, error, keep = _collect_notices(replica), "", order.keep
         if keep and not contents.files:
@@ -159,7 +167,7 @@ class Backups:
                 notices.append("the snapshot has no files, so no older one was removed")
         try:
             async with self._repositories.of(order.repository.location):
-                await restic.forget(contents, keep)
+                await restic.forget(contents, keep, await _find_repack_limit(order))
         except Locked as lock:
             notices.append(f"old snapshots are removed with a later backup: {lock.message}")
         except ShoalError as failure:
@@ -204,10 +212,12 @@ class Backups:
             await self._run_command(order)
             await replica.run_pass(Mode.LIVE)  # what the command wrote is not copied during the freeze
         taken_at = time.time_ns()
-        freeze_ns = (await replica.run_pass(Mode.FROZEN)).freeze_ns
+        freeze_ns = await _run_frozen_pass(order, replica)
         # A host directory has no record, so only its node and path tell it from another one.
         sources = [f"{volume.name} {volume.created_ns}" for volume in replica.volumes]
         sources += [f"{socket.gethostname()} {path}" for path in order.binds.values()]
+        # restic selects by the tags that a snapshot has, so only this keeps a label's retention from default ones.
+        sources += ["default"] if order.is_default else []
         snapshot = Snapshot(
             id="",
             name=order.name,
@@ -253,6 +263,41 @@ async def _spare_disks(order: BackupOrder, work: Coroutine[Any, Any, T], disks: 
     return await (headroom.guard(work, disks) if order.is_default else work)
 
 
+async def _upload(order: BackupOrder, restic: Restic, directory: Path, contents: Snapshot) -> str:
+    """Returns the snapshot's ID."""
+    local = await _find_repository_disk(order)
+    try:
+        # restic's cache and its temporary files are on the disk of the copy.
+        snapshot = await _spare_disks(order, restic.back_up(directory, contents), [(directory, _COPY), *local])
+    except (Unavailable, Upstream) as failure:  # also if the disk was full before the guard's next look
+        if order.is_default and local and not order.is_damaged and not isinstance(failure, (Damaged, Locked)):
+            try:  # the files of the aborted upload would keep the disk at its limit
+                await restic.remove_unused_files()
+            except ShoalError as error:
+                log.warning("failed to remove the files of an aborted backup error=%s", error.message)
+        raise
+    return await restic.mark_if_damaged(snapshot) if order.is_damaged else snapshot
+
+
+async def _find_repack_limit(order: BackupOrder) -> int | None:
+    """A prune copies before it deletes. `headroom.guard` would end it on a tight disk, where it is needed most."""
+    for disk, _ in await _find_repository_disk(order) if order.is_default else ():
+        if math.isfinite(spare := await headroom.measure(disk)):
+            return int(max(spare, 0))
+    return None
+
+
+async def _run_frozen_pass(order: BackupOrder, replica: Replica) -> int:
+    """Returns the length of the freeze in ns."""
+    began = time.monotonic()
+    try:
+        return (await replica.run_pass(Mode.FROZEN)).freeze_ns
+    except ShoalError as error:
+        if order.is_default and time.monotonic() - began >= order.max_freeze_ns / NS:
+            raise FreezeTimedOut(error.message) from None
+        raise
+
+
 async def _find_repository_disk(order: BackupOrder) -> list[tuple[Path, str]]:
     """As for `headroom.guard`; empty unless the repository is a directory. Its data may be on a disk of its own."""
     location = order.repository.location
@@ -266,12 +311,14 @@ async def _require_short_freeze(order: BackupOrder, source: Source, replica: Rep
     """A live pass does the work of the frozen one. If that takes too long, a freeze would stop the service for the
     whole limit every night, and give no snapshot."""
     limit_s = order.max_freeze_ns / NS
+    allowed_s = limit_s / 2 if order.freeze_timed_out else limit_s  # the estimate has been too low before
     for _ in range(EXTRA_PASSES):
-        if source.last_pass_s > limit_s and not replica.found_few_changes:
+        if source.last_pass_s > allowed_s and not replica.found_few_changes:
             await replica.run_pass(Mode.LIVE)
-    if source.last_pass_s > limit_s and await source.would_freeze(order.volumes):
+    if source.last_pass_s > allowed_s and await source.would_freeze(order.volumes):
+        share = "after a timeout is above half" if order.freeze_timed_out else "is above"
         raise Unavailable(
-            f"copying the last changes takes {source.last_pass_s:.1f} s, which is above the freeze limit of "
+            f"copying the last changes takes {source.last_pass_s:.1f} s, which {share} the freeze limit of "
             f"{limit_s:g} s (label shoal.volumes.max-freeze), so the service was not frozen"
         )
 

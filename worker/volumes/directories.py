@@ -38,12 +38,21 @@ def prepare_staging(path: Path) -> Path:
     """
     if not path.is_absolute() or path.resolve() != path:
         raise Conflict(f"{path} leads through a symbolic link, which a restore does not follow")
-    path.parent.mkdir(parents=True, exist_ok=True)
+    _create_parents(path)
     staging = path.with_name(with_suffix(f".{path.name}", "restoring"))
     remove_tree(staging)
     staging.mkdir(mode=0o700)
     (staging / "files").mkdir()
     return staging
+
+
+def _create_parents(path: Path) -> None:
+    """They belong to the owner of the directory above them, who may want to check the project out there."""
+    for parent in reversed(path.parents):
+        if not parent.exists():
+            parent.mkdir()
+            above = parent.parent.stat()
+            os.chown(parent, above.st_uid, above.st_gid, follow_symlinks=False)
 
 
 def install(complete: Path, path: Path, now: int) -> None:

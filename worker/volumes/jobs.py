@@ -29,7 +29,7 @@ from worker.engine.containers.dockerpaths import is_dockerd_path
 from worker.engine.files import pathcalls
 from worker.engine.volumes.model import VolumeRecord
 from worker.peers.channel import PeerChannel
-from worker.volumes.backups import Backups, Observer
+from worker.volumes.backups import Backups, FreezeTimedOut, Observer
 from worker.volumes.copies import STANDBY, Complete, Copies
 from worker.volumes.local import LocalVolumes
 from worker.volumes.reconnect import repeat_after_outage
@@ -346,6 +346,7 @@ class Jobs:
                 report = await self._backups.run(order, Observer(replicas.append, await_turn, show, turn))
         except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
             report = VolumeReport(id=order.id, error=message_of(error), damaged=isinstance(error, Damaged))
+            report = replace(report, freeze_timed_out=isinstance(error, FreezeTimedOut))
             log.warning("backup failed name=%s error=%s", order.name, report.error)
         await self._report(replace(report, has_copied=bool(replicas)))
 

@@ -10,14 +10,17 @@ import socket
 import subprocess
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from api.errors import Conflict, NotFound, ShoalError, Unavailable
 from api.types.container import TASK_ID_LABEL, ContainerSummary
+from api.types.mountsharing import holds_data
 from base import faultpoint, interpreter
 from base.clock import NS
 from base.supervise import to_its_end
 from worker.engine.containers.engine import Containers
+from worker.engine.files import pathcalls
 from worker.engine.files.root import Root
 from worker.engine.runtime import freezer
 from worker.engine.runtime.runtimes import Runtimes
@@ -60,12 +63,12 @@ class LocalVolumes:
         return await self._containers.list(filters={"volume": list(names)}) if names else []
 
     async def list_writers(self, directories: Collection[Path]) -> list[str]:
-        """The IDs of the running containers with a writable bind mount of one of these directories, or within one."""
+        """The IDs of the running containers with a writable bind mount in or above one of these real paths."""
         return [
             container.id
             for container in (await self._containers.list(filters={}) if directories else ())
             for mount in container.mounts
-            if mount.type == "bind" and mount.rw and any(map(Path(mount.source).is_relative_to, directories))
+            if mount.type == "bind" and mount.rw and await _reaches(mount.source, directories)
         ]
 
     async def require_unused(self, names: Collection[str]) -> None:
@@ -205,6 +208,15 @@ class LocalVolumes:
                 await self._thaw(path.name)
             except ShoalError as error:
                 log.error("failed to unpause container=%s error=%s", path.name[:12], error)
+
+
+async def _reaches(source: str, directories: Collection[Path]) -> bool:
+    path = Path(source)
+    with suppress(Unavailable, OSError):  # another container's storage that hangs must not fail this backup
+        path = Path(await pathcalls.run(source, partial(os.path.realpath, source)))
+    # An agent that mounts the whole host writes no service's data.
+    is_above = holds_data(str(path)) and any(directory.is_relative_to(path) for directory in directories)
+    return is_above or any(map(path.is_relative_to, directories))
 
 
 def container_name(container: ContainerSummary) -> str:

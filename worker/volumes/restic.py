@@ -37,6 +37,8 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 TAG = "shoal"
+SITE_TAG = "shoal-site"
+"""In place of `TAG`, on the snapshots of the site's state."""
 FAILED = "-failed"
 """Is appended to the first tag of a failed backup's snapshot. Retention, and earlier releases, then pass it by."""
 DEFAULT = "default"
@@ -63,6 +65,8 @@ _REFUSAL = re.compile(
 """The reasons that no retry changes. Any other may pass, so restic goes on until `OPEN_S`."""
 _DIGEST = "sha256."
 _ORIGIN = "origin."
+_BAD_PACK = "bad-pack="
+"""Begins the tags of a damaged snapshot that name the files which the check has found."""
 _LOCKED = "repository is already locked"
 _DAMAGED = re.compile(
     r"(?:pack|blob) ID does not match|unexpected (?:pack id|file size)|pack \w+: does not exist"
@@ -310,13 +314,20 @@ class Restic:
             )
         raise Upstream(f"restic check failed: {programs.first_lines(errors) or f'exit code {code}'}")
 
-    async def forget(self, like: Snapshot, keep: Mapping[str, int]) -> None:
+    async def forget(self, like: Snapshot, keep: Mapping[str, int], repack_bytes: int | None = None) -> None:
         """Only snapshots of the same owner and the same volumes: those of empty volumes must not displace the ones with
-        data. Raises Locked, and does not wait."""
+        data. Raises Locked, and does not wait. `repack_bytes`: how much it may write before it frees space."""
         if keep:
             rules = backups.format_retention_flags(keep)
             selection = ["--group-by=host", f"--host={like.name}", f"--tag={_format_tags(like)}"]
+            rules = [*rules, *([] if repack_bytes is None else [f"--max-repack-size={repack_bytes}"])]
             await self._run_command(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
+
+    async def remove_unused_files(self) -> None:
+        """Of a local repository: those that an aborted backup has left. It copies no data, so it needs no space."""
+        await self._check_index()  # in a damaged repository, such a file may have the only copy of some data
+        if not self._unprunable:
+            await self._run_command(["prune", "--quiet", "--max-repack-size=0"], wait_s=0)
 
     async def check(self, share: tuple[int, int] | None = None) -> None:
         """The structure, and the content of one of several shares of the files. Raises Damaged."""
@@ -325,25 +336,44 @@ class Restic:
             await self._run_command(["check", "--quiet", *reading])
         except Damaged as damage:
             try:
-                await self.mark_as_damaged(await self._find_users(damage.packs))
+                for tag in (TAG, SITE_TAG) if damage.packs else ():
+                    unmarked = [listed.id for listed in await self._list(tag) if DAMAGED not in listed.tags]
+                    await self.mark_as_damaged(await self._find_users(damage.packs, unmarked), tag, damage.packs)
             except ShoalError as error:  # the damage is the result in any case
                 log.warning("failed to mark the damaged snapshots error=%s", error.message)
             raise
 
-    async def _find_users(self, packs: Sequence[str]) -> list[str]:
-        """Return the snapshots of volumes that need one of these data files, and are not marked yet."""
-        listed = await self._list(TAG) if packs else []
-        unmarked, users = [snapshot.id for snapshot in listed if DAMAGED not in snapshot.tags], set()
+    async def mark_if_damaged(self, snapshot: str, tag: str = TAG) -> str:
+        """For a new snapshot in a repository with known damage, whose files restic reuses. Returns its ID."""
+        try:
+            listed = [*await self._list(TAG), *await self._list(SITE_TAG)]
+            packs = {name.removeprefix(_BAD_PACK) for one in listed for name in one.tags if name.startswith(_BAD_PACK)}
+            new = [one.id for one in listed if packs and one.id.startswith(snapshot)]
+            if users := await self._find_users(sorted(packs), new):
+                await self.mark_as_damaged(users, tag)
+                return next((one.id[:8] for one in await self._list(tag) if one.original in users), snapshot)
+        except ShoalError as error:  # as after a repair has removed the files; the next check decides
+            log.warning("failed to look for damage snapshot=%s error=%s", snapshot, error.message)
+        return snapshot
+
+    async def list_first_ids(self) -> set[str]:
+        """The IDs that the snapshots of volumes had before they were marked."""
+        return {listed.original[:8] for listed in await self._list(TAG) if listed.original}
+
+    async def _find_users(self, packs: Sequence[str], unmarked: Sequence[str]) -> list[str]:
+        """Return those of the snapshots that need one of these data files."""
+        users = set()
         for start in range(0, len(unmarked), SEARCHED_AT_ONCE):
             selection = [f"--snapshot={snapshot}" for snapshot in unmarked[start : start + SEARCHED_AT_ONCE]]
             data = await self._run_command(["find", "--json", "--no-lock", "--pack", *selection, "--", *packs])
             users |= {match.snapshot for match in decoded_output(data.strip() or b"[]", list[_Match])}
         return [snapshot for snapshot in unmarked if snapshot in users]
 
-    async def mark_as_damaged(self, snapshots: Sequence[str]) -> None:
+    async def mark_as_damaged(self, snapshots: Sequence[str], tag: str = TAG, packs: Sequence[str] = ()) -> None:
         """They stay, because a repair may bring the file back. They get other IDs."""
         if snapshots:
-            tags = [f"--remove={TAG}", f"--add={TAG}{FAILED},{DAMAGED}"]
+            added = [tag + FAILED, DAMAGED, *(_BAD_PACK + pack for pack in packs)]
+            tags = [f"--remove={tag}", f"--add={','.join(added)}"]
             await self._run_command(["tag", "--quiet", *tags, "--", *snapshots], wait_s=0)
 
     async def snapshots(self) -> list[Snapshot]:

@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from api.errors import Conflict, Internal, NotFound, Upstream
@@ -18,6 +19,7 @@ from base import faultpoint
 from base.clock import NS
 from base.ids import swarm_id
 from base.supervise import to_its_end
+from worker.engine.files import pathcalls
 from worker.engine.files.root import Root
 from worker.engine.files.tree import remove_tree
 from worker.engine.volumes.model import VolumeRecord
@@ -26,6 +28,7 @@ from worker.volumes import directories
 from worker.volumes.copies import Copies
 from worker.volumes.filesystems import flush, require_space
 from worker.volumes.indexes import Index
+from worker.volumes.knowndirectories import KnownDirectories
 from worker.volumes.local import LocalVolumes
 from worker.volumes.relay import ignore_size
 from worker.volumes.restic import REPAIR, Restic
@@ -70,26 +73,48 @@ class Restores:
         return await to_its_end(replace_volumes(self._local, replaced, now + 1))
 
     async def restore_directory(self, repository: Repository, order: RestoreOrder) -> None:
-        """The directory appears only when it is complete, and never in the place of data."""
+        """The directory appears only when it is complete, and in the place of files only with `order.replace`, which
+        sets them aside. One that already has the snapshot's data, or newer data, stays."""
         (name,) = order.names
         check_name(name)
         path, restic = Path(order.directory), Restic(repository, self._cache)
-        await _require_free(order.directory)
         await restic.open()
+        snapshot, known = _find(await restic.snapshots(), order.snapshot), KnownDirectories(self._cache)
+        if not order.replace and await directories.with_data([order.directory]):
+            is_known = await pathcalls.run(order.directory, partial(known.has_data_of, path, snapshot.time))
+            if is_known or await self._is_copy(path, snapshot.digests.get(name, "")):
+                return
+        await _require_free(order)
         # Beside the path, so that a rename installs it. The next attempt removes what a crash has left.
         staging = await asyncio.to_thread(directories.prepare_staging, path)
         try:
             await download(restic, order.snapshot, [name], staging / "files")
             await flush(staging)
-            await _require_free(order.directory)
+            await _require_free(order)
+            await asyncio.to_thread(known.remember, path, snapshot.time, staging / "files" / name)
             await to_its_end(asyncio.to_thread(directories.install, staging / "files" / name, path, time.time_ns()))
         finally:
             await to_its_end(asyncio.to_thread(remove_tree, staging))
 
+    async def _is_copy(self, path: Path, digest: str) -> bool:
+        """Whether a user has copied the snapshot's files there."""
+        tree = await pathcalls.run(str(path), path.resolve)
+        return tree.is_dir() and (await Index(tree, self._cache).check(ignore_size)).digest == digest
 
-async def _require_free(path: str) -> None:
-    if await directories.with_data([path]):
-        raise Conflict(f"{path} on node {socket.gethostname()} has files, which a restore never replaces")
+
+async def _require_free(order: RestoreOrder) -> None:
+    if not order.replace and await directories.with_data([order.directory]):
+        raise Conflict(
+            f"{order.directory} on node {socket.gethostname()} has files, which a restore never replaces, and they "
+            f"are not those of snapshot {order.snapshot}. Move the directory aside, and repeat the restore"
+        )
+
+
+def _find(snapshots: Sequence[Snapshot], snapshot_id: str) -> Snapshot:
+    snapshot = next((snapshot for snapshot in snapshots if snapshot.id == snapshot_id), None)
+    if snapshot is None:
+        raise NotFound(f"the repository has no snapshot {snapshot_id}")
+    return snapshot
 
 
 async def download(
@@ -97,9 +122,7 @@ async def download(
 ) -> None:
     """Restore volumes, by default all, and compare them with the checksums from the time of the backup."""
     snapshots = await restic.snapshots()
-    snapshot = next((snapshot for snapshot in snapshots if snapshot.id == snapshot_id), None)
-    if snapshot is None:
-        raise NotFound(f"the repository has no snapshot {snapshot_id}")
+    snapshot = _find(snapshots, snapshot_id)
     previous = describe_previous(snapshots, snapshot, is_replicated=is_replicated)
     names = snapshot.volumes if names is None else names
     require_space(directory, snapshot.size if snapshot.size >= 0 else await restic.size(snapshot_id))

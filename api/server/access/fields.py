@@ -208,7 +208,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "site.MissingData": Fields("Name Services Paths State Hint"),
     "site.SiteReport": Fields(
         "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held "
-        "Unchecked MissingData PendingData RemovedServices",
+        "Unchecked MissingData PendingData RemovedServices Directories",
         DataError=mask_error,
         Waiting=mask_error,
         Repository=mask_text,

@@ -452,3 +452,8 @@ def references_in(config: Mapping[str, Any]) -> dict[str, list[Reference]]:
         labels = (service.get("labels") or {}) | ((service.get("deploy") or {}).get("labels") or {})
         by_service[key] = list(references.find_in_labels({name: str(value) for name, value in labels.items()}))
     return by_service
+
+
+def contains_home(path: str) -> bool:
+    """Whether the path is the user's home directory, or one above it."""
+    return Path(os.path.realpath(os.path.expanduser("~"))).is_relative_to(os.path.realpath(path))

@@ -16,7 +16,7 @@ from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.plan import safeguards, withdrawals
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.planner import Planner
-from cli.swarm.deploy.plan.withdrawals import BACKED_UP, Withdrawal
+from cli.swarm.deploy.plan.withdrawals import BACKED_UP, DISPOSED, Withdrawal
 from cli.swarm.deploy.values.copies import format_names
 
 
@@ -25,7 +25,7 @@ def list_doubtful_addresses(planner: Planner, changes: Plan, history: StackHisto
     if planner.rollback_to or _are_removals_committed(planner, history):
         return []
     kept_services = (gone for gone in planner.withdrawals if gone.service not in changes.removed_names)
-    return [gone for gone in kept_services if gone.what != BACKED_UP]
+    return [gone for gone in kept_services if gone.what not in (BACKED_UP, DISPOSED)]
 
 
 def list_losses(planner: Planner, changes: Plan, history: StackHistory, working: Collection[Address]) -> Iterator[str]:

@@ -26,7 +26,7 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.times import format_age
 from cli.swarm.site import protection
-from cli.swarm.site.files import content_of, create_key
+from cli.swarm.site.files import content_of, create_key, refuse_backed_up_key
 
 POLL_S: Final = 0.3
 
@@ -71,9 +71,11 @@ def configure(client: Client, args: argparse.Namespace) -> str:
         keep=args.keep,
         new_repository=args.new_repository,
     )
-    if not report_of(client).repository and not (args.repository and args.credentials and args.key_file):
+    report = report_of(client)
+    if not report.repository and not (args.repository and args.credentials and args.key_file):
         raise InvalidArgument("the first setup needs --repository, --credentials and --key-file")
     if args.key_file is not None:
+        refuse_backed_up_key(args.key_file, report.directories)
         if not args.key_file.exists():
             create_key(args.key_file)
             output.note(f"a new key is in {args.key_file}")
@@ -93,8 +95,13 @@ def _confirm_key(args: argparse.Namespace) -> None:
 
 
 def turn_off(client: Client, args: argparse.Namespace) -> str:
+    # Without a repository, nothing is taken away.
+    steps = ["stop backing up the site's state, and all data without a backup label"]
+    if (report_of(client).repository or args.dry_run) and not confirm(steps, args):
+        return consent.DRY_RUN
     client.request("DELETE", "/swarm/site")
-    return "the site is no longer backed up; the repository keeps its snapshots"
+    result = "the site is no longer backed up; the repository keeps its snapshots"
+    return conclude(result, "To turn the backup on again, run shoal site set with the same repository and key")
 
 
 def back_up(client: Client, args: argparse.Namespace) -> str:

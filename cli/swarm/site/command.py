@@ -52,7 +52,7 @@ def _build_parser() -> Parser:
     setting.add_argument("--keep", default="", metavar="RULES", help=retention)
     setting.add_argument("--new-repository", action="store_true", help="accept another repository at the same location")
     setting.add_argument("-y", "--yes", action="store_true", help="confirm that you have stored the key")
-    command("off", backup.turn_off, "stop backing up the site", "")
+    consent.add_flags(command("off", backup.turn_off, "stop backing up the site", ""))
     backing_up = command(
         "backup",
         backup.back_up,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import secrets
+from collections.abc import Iterable
 from pathlib import Path
 
 from api.errors import InvalidArgument
@@ -20,6 +21,16 @@ def content_of(path: Path | None, flag: str) -> bytes:
     if not content.strip():
         raise InvalidArgument(f"{flag}: {path} is empty")
     return content
+
+
+def refuse_backed_up_key(path: Path, directories: Iterable[str]) -> None:
+    """Raises InvalidArgument. Every node with data can read the repository, and only managers may have the key."""
+    for directory in directories:
+        if Path(os.path.realpath(path)).is_relative_to(os.path.realpath(directory)):
+            raise InvalidArgument(
+                f"--key-file: {path} is in {directory}, which is backed up, so the key would enter the repository "
+                "that it protects. Keep it outside that directory"
+            )
 
 
 def create_key(path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import posixpath
 import socket
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -33,7 +34,7 @@ from api.types.volumeviews import (
     TransferView,
 )
 from base.ids import swarm_id
-from daemon.features.volumes import adoption, listing, snapshotchoice, survey
+from daemon.features.volumes import adoption, inplace, listing, snapshotchoice, survey
 from daemon.features.volumes.directories import require_files
 from daemon.features.volumes.removal import check_removal
 from daemon.features.volumes.snapshotchoice import MANUAL
@@ -43,6 +44,7 @@ from manager.controlapi.lookup import find_node, find_service
 from manager.data.failedbackups import describe_skipped
 from manager.data.plan.admit import admit
 from manager.data.plan.state import Survey
+from manager.labels import backuppolicy
 from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names
 from manager.manager import Manager
@@ -69,6 +71,7 @@ class _Restore(NamedTuple):
     volumes: list[str]
     request: TransferRequest | None
     """If the leader switches a service to the restored volumes."""
+    directories: list[RestoreOrder]
 
 
 class VolumeApi:
@@ -370,8 +373,12 @@ class VolumeApi:
 
     async def restore(self, body: BackupBody) -> Restored:
         view = await self._store_view()
-        plan, node_id, query, volumes, request = await self._prepare_restore(view, body)
-        result = await self._query_node(view, node_id, query)
+        plan, node_id, query, volumes, request, directories = await self._prepare_restore(view, body)
+        result = QueryResult()
+        if query.restore is not None and query.restore.names:
+            result = await self._query_node(view, node_id, query)
+        for order in directories:
+            await self._query_node(view, node_id, replace(query, restore=order))
         transfer = None
         if request is not None:
             transfer = await self._start(request, dry_run=False, allow_empty=body.allow_empty_volumes)
@@ -385,7 +392,7 @@ class VolumeApi:
         )
 
     async def restore_directory(self, node_id: str, repository: Repository, order: RestoreOrder) -> None:
-        """Only for a site's restore, which has the path from the saved state. No request of the API can name one."""
+        """For a site's restore, which has the path from the saved state. No request of the API can name one."""
         await self._query_node(await self._store_view(), node_id, Query(repository=repository, restore=order))
 
     async def _prepare_restore(self, view: View | None, body: BackupBody) -> _Restore:
@@ -407,6 +414,13 @@ class VolumeApi:
         snapshot = snapshotchoice.choose(view, snapshots, body, node)
         names = _restored_names(snapshot, body)
         slot = snapshotchoice.slot_of(snapshot, body, backup_names)
+        paths = {}
+        if body.replace and view is not None and service is not None and slot and backuppolicy.has_default(service):
+            paths = {name: path for name, path in backuppolicy.bind_sources(service, slot).items() if name in names}
+            names = {name: new for name, new in names.items() if name not in paths}
+            if paths:
+                filled = (await self._find_filled_paths(view, set(paths.values()))).get(node_id, ())
+                inplace.check(view, body.name, node_id, paths, [row.name for row in filled], list(names))
         replaced = {name: new for name, new in names.items() if body.replace and not is_bind_name(name)}
         if view is not None and service is not None and is_replicated(service.spec.labels) and slot:
             slot = snapshotchoice.find_member_on(view, body.name, node_id, replaced) or slot
@@ -434,13 +448,18 @@ class VolumeApi:
             newer=[_to_snapshot_view(view, one) for one in newer],
             node=node,
             node_id=node_id if view is not None else "",
-            replaced=list(replaced),
+            replaced=[*replaced, *paths.values()],
             created=[new for name, new in names.items() if name not in replaced],
             warning=warning,
         )
         query = Query(repository=_resolve_repository(view, body), restore=order)
         volumes = [name if name in replaced else new for name, new in names.items()]
-        return _Restore(plan, node_id, query, volumes, request if by_leader else None)
+        directories = [
+            RestoreOrder(snapshot=snapshot.id, names={name: ""}, directory=posixpath.normpath(path))
+            for name, path in sorted(paths.items(), key=lambda entry: entry[1])
+            if not any(path.startswith(f"{outer}/") for outer in paths.values())  # the outer one brings it along
+        ]
+        return _Restore(plan, node_id, query, [*volumes, *paths.values()], request if by_leader else None, directories)
 
 
 def _to_transfer_request(kind: TransferKind, body: TransferBody) -> TransferRequest:

@@ -85,14 +85,12 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     Raises Conflict if the service would be restarted on other data that only has the same name.
     """
     swarm = _own_swarm(view, snapshots)
-    if not body.snapshot:
-        usable = without_failed(snapshots)
-        # Another swarm's data must not take the place of this one's.
-        damage = describe_damaged([snapshot for snapshot in snapshots if snapshot.owner == swarm or not usable])
-        if damage and not any(snapshot.owner == swarm for snapshot in usable):
-            raise Conflict(f"{body.name} has no usable backup: {damage}")
-        snapshots = usable
     candidates = _select_candidates(snapshots, body, swarm, node, _snapshots_of_removed_slots(view, body, snapshots))
+    if not body.snapshot:
+        # Only now, because the data of another swarm or replica must not take the place of damaged snapshots.
+        if not (usable := without_failed(candidates)):
+            raise Conflict(f"{body.name} has no usable backup: {describe_damaged(candidates)}")
+        candidates = usable
     newest = candidates[-1]
     service = view.service_named(body.name) if view is not None else None
     # Another swarm's volumes are never this one's, so its snapshots count by their names.

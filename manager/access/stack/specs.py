@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import ShoalError
-from api.rules.grants import Need, ungrantable_need
+from api.rules.grants import Need, host_path, ungrantable_need
 from api.rules.references import find_in_labels
 from api.types.dataplan import DataRequest
 from api.types.objects import Service
@@ -135,6 +135,12 @@ def check_data_request(owner: Ownership, stack: str, request: DataRequest) -> No
     for service in request.services:
         if set(service.project_paths) - {mount.source for mount in service.spec.task_template.container_spec.mounts}:
             needs.add(ungrantable_need("a path that its service does not mount"))
+        present = owner.view.service_named(service.spec.name)
+        recorded = present.data.project_paths if present is not None and present.data is not None else []
+        # A recorded path is backed up, and restored as root, for each of the stack's services that mounts it.
+        if new := set(service.project_paths) - {*recorded, *service.home_paths}:
+            of_stack = (need for spec in (service.spec, *owner.own_specs) for need in needs_of(owner, spec))
+            needs |= {need for need in of_stack if host_path(need.text) in new}
     owner.scope.require(f"stack {stack}", needs)
 
 

@@ -20,22 +20,28 @@ def list_project_paths(plan: Plan, service: Planned) -> list[str]:
     # After a rename that is rolled back, only the other service's record has them.
     known = {path for record in (service.record, *plan.records.values()) for path in record.project_paths}
     places = {mount.place for mount in (*service.mounts, *service.record.mounts)}
-    return sorted(places & {*known, *service.given.project_paths})
+    return sorted(places & {*known, *service.given.project_paths} - set(service.given.home_paths))
 
 
 def check(plan: Plan) -> None:
-    """Only the deployment that adds the data warns. Afterwards, `shoal status` and `shoal site` list it."""
+    """Only the deployment that adds the data, or ends its default backup, warns. Afterwards, `shoal status`
+    and `shoal site` list it."""
     if plan.request.is_rollback:
         return
     # One service's backups cover all that share the data.
     services = [Service(id="", spec=spec) for spec in plan.request.unselected]
     files = {row.name for row in plan.survey.copies if row.driver == FILE}
     for planned in plan.services:
-        directories = [path for path in planned.given.project_paths if path not in files]
+        directories = [path for path in planned.given.project_paths if path not in {*files, *planned.given.home_paths}]
         services.append(Service(id="", spec=planned.spec, data=replace(planned.record, project_paths=directories)))
     by_label = {name for service in services if BACKUP in service.spec.labels for name in _covered_places(service)}
     covered = {name for service in services for name in _covered_places(service)}
     present = {place.name for service in plan.others for place in places_of(service.spec)}
+    # A new label takes the place of the default, and has only the directories that it lists.
+    for planned in plan.services:
+        before = plan.view.service_named(planned.name)
+        if before is not None and BACKUP in planned.spec.labels and backuppolicy.has_default(before):
+            present -= _covered_places(before) - covered
     new = [(service, place) for service in plan.services for place in service.places if _needs_backup(service, place)]
     new = [(service, place) for service, place in new if place.name not in present]
     sentences = []

@@ -11,6 +11,7 @@ from base64 import b64decode, b64encode
 from datetime import UTC, datetime
 from hashlib import scrypt, sha256
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from aiohttp import web
@@ -576,6 +577,8 @@ async def test_the_sites_retention_removes_only_default_snapshots(node, location
     made = [await node.backups.run(order(location, is_default=True, keep={"last": 1})) for _ in range(2)]
     listed = [(snapshot.id, snapshot.is_default) for snapshot in await snapshots(node, location)]
     assert listed == [(labelled.snapshot, False), (made[1].snapshot, True)]
+    await node.backups.run(order(location, keep={"last": 1}))
+    assert [snapshot.is_default for snapshot in await snapshots(node, location)] == [True, False]
 
 
 async def test_a_check_marks_the_snapshots_that_need_a_damaged_file(node, location):
@@ -591,10 +594,15 @@ async def test_a_check_marks_the_snapshots_that_need_a_damaged_file(node, locati
     with pytest.raises(Damaged):
         await node.backups.run(check)
     assert [snapshot.damaged for snapshot in await snapshots(node, location)] == [False, True, True]
+    known = (await node.backups.run(order(location, is_damaged=True))).snapshot
+    assert [(one.id, one.damaged) for one in await snapshots(node, location)][-1] == (known, True)
 
     shares_it = (await node.backups.run(order(location))).snapshot
     with pytest.raises(Damaged, match=f"pass --snapshot {good}"):
         await restore(node, location, shares_it)
+    (source / "file").unlink()
+    await node.backups.run(order(location, is_damaged=True))
+    assert not (await snapshots(node, location))[-1].damaged
 
 
 @pytest.mark.parametrize("small", ["node", "repository"])
@@ -623,6 +631,9 @@ async def test_a_default_backup_ends_when_its_disk_gets_tight_meanwhile(tmp_path
 
 
 async def test_a_default_backup_freezes_nothing_if_the_limit_is_too_short(node, location, monkeypatch):
+    async def late(mode):
+        raise Unavailable("too long")
+
     async def one_user(source, volumes):
         return True
 
@@ -632,6 +643,15 @@ async def test_a_default_backup_freezes_nothing_if_the_limit_is_too_short(node, 
     with pytest.raises(Unavailable, match="so the service was not frozen"):
         await node.backups.run(order(location, is_default=True, max_freeze_ns=1))
     assert (await node.backups.run(order(location, is_default=True))).snapshot
+    with pytest.raises(backups.FreezeTimedOut):
+        await backups._run_frozen_pass(
+            order(location, is_default=True, max_freeze_ns=1), SimpleNamespace(run_pass=late)
+        )
+    source = SimpleNamespace(last_pass_s=20, would_freeze=lambda volumes: one_user(None, volumes))
+    replica = SimpleNamespace(found_few_changes=True)
+    await backups._require_short_freeze(order(location), source, replica)
+    with pytest.raises(Unavailable, match="above half the freeze limit"):
+        await backups._require_short_freeze(order(location, freeze_timed_out=True), source, replica)
 
 
 async def test_a_single_file_that_no_label_names_is_left_out(node, location, tmp_path):
@@ -655,12 +675,53 @@ async def test_a_directory_is_restored_only_where_there_is_no_data(node, locatio
 
     (checkout := tmp_path / "clone/uploads").mkdir(parents=True)
     (checkout / ".gitkeep").touch()
+    (tmp_path / "new").mkdir()
+    os.chown(tmp_path / "new", 1234, 1234)
     for path in (tmp_path / "new/shop/uploads", checkout):
         await restore_to(path)
         assert describe_tree(path) == describe_tree(source)
     assert os.listdir(tmp_path / "new/shop") == ["uploads"]
-    with pytest.raises(Conflict, match="never replaces"):
+    assert (tmp_path / "new/shop").stat().st_uid == 1234
+    for known in (source, checkout):  # one has survived, and one is restored
+        (known / "newer").write_text("data")
+        await restore_to(known)
+        assert (known / "newer").exists()
+    shutil.rmtree(checkout)
+    checkout.mkdir()
+    (checkout / "tracked").write_text("of a checkout")
+    with pytest.raises(Conflict, match=f"not those of snapshot {made.snapshot}"):
         await restore_to(checkout)
+    subprocess.run(["cp", "-a", tmp_path / "new/shop/uploads", tmp_path / "copy"], check=True)
+    await restore_to(tmp_path / "copy")
     (tmp_path / "link").symlink_to(tmp_path / "new")
     with pytest.raises(Conflict, match="symbolic link"):
         await restore_to(tmp_path / "link/other")
+
+
+async def test_an_aborted_default_backup_frees_its_space_in_the_repository(location, tmp_path):
+    with mounted(tmp_path / "small", "-t", "tmpfs", "-o", "size=100m", "none") as disk:
+        location = shutil.copytree(location, disk / "repository")
+        async with node_in(tmp_path) as node:
+            file = (await volume(node)) / "file"
+            file.write_text("small")
+            await node.backups.run(order(location, is_default=True))
+            file.write_bytes(os.urandom(120 << 20))
+            with pytest.raises((Unavailable, Upstream), match="space"):
+                await node.backups.run(order(location, is_default=True, repository_exists=True))
+            assert shutil.disk_usage(disk).used < 25 << 20
+            file.write_text("small again")
+            assert not (await node.backups.run(order(location, is_default=True, keep={"last": 1}))).error
+            assert len(await snapshots(node, location)) == 1
+
+
+async def test_the_writers_of_a_directory_include_those_through_links_and_parents(node, tmp_path, monkeypatch):
+    (uploads := tmp_path / "shop/uploads").mkdir(parents=True)
+    (tmp_path / "link").symlink_to(uploads)
+    sources = {"link": tmp_path / "link", "parent": uploads.parent, "beside": tmp_path / "shop/other", "host": "/"}
+
+    async def containers(filters):
+        mounts = {name: SimpleNamespace(type="bind", rw=True, source=str(path)) for name, path in sources.items()}
+        return [SimpleNamespace(id=name, mounts=[mount]) for name, mount in mounts.items()]
+
+    monkeypatch.setattr(node.local._containers, "list", containers)
+    assert await node.local.list_writers([uploads]) == ["link", "parent"]

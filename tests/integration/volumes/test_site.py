@@ -14,18 +14,21 @@ from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, Unavailab
 from api.rules.volumenames import bind_name
 from api.types.access import ClientBody
 from api.types.alerts import ReceiverBody, SettingsBody
+from api.types.datarecords import DataRecord
+from api.types.labels import DEPLOYED_BY
 from api.types.labelstate import BackupStatus
-from api.types.objects import NodeState, Service, TaskState
+from api.types.objects import NodeState, Service, Task, TaskState
 from api.types.secret import DependencySpec
 from api.types.site import SiteForgetBody, SiteRestoreBody, SiteSettingsBody, SiteSource
-from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
+from api.types.swarm import GlobalService, Mount, PinnedImage, ReplicatedService, RestartPolicy, ServiceMode
 from api.types.volumepeers import Snapshot
+from api.types.volumeviews import BackupBody
 from base.supervise import run_alongside
 from cli.swarm.access.context import new_key
 from daemon.features.volumes.api import VolumeApi
 from daemon.site import restore as restore_module
 from daemon.site.api import SiteApi
-from daemon.site.backups import run_while_leading
+from daemon.site.backups import SiteBackups, run_while_leading
 from daemon.site.host import Host
 from daemon.site.repository import SiteRepository
 from daemon.site.volumes import SiteVolumes
@@ -37,7 +40,7 @@ from tests.integration.volumes.copies import node_in, volume
 from tests.integration.volumes.test_backups import damage, location, lock, order, plain_restic, template
 from tests.unit.manager.alerts.test_alert_delivery import alerts, break_service, hook
 from tests.unit.manager.swarm import CLOCK, Swarm, service_spec
-from worker.volumes.restic import Restic
+from worker.volumes.restic import Damaged, Restic
 
 __all__ = ["hook", "location", "template"]
 
@@ -589,3 +592,97 @@ async def test_a_backup_that_waits_for_a_lock_says_so(sites, location, template)
     await site.api().back_up(check=False)
     await site.swarm.until(lambda: site.problems() == ["The backup of the site waits"])
     assert "PID 4711 on dead-host" in (await site.api().report()).waiting
+
+
+async def add_writer(site, name, path):
+    """A deployed service with a directory of its project."""
+    spec = service_spec(name, mounts=[Mount(type="bind", source=str(path), target="/files")])
+    await site.control.create_service(replace(spec, labels={DEPLOYED_BY: "shoal"}))
+    await site.swarm.until_running(name, 1)
+
+    def record(batch):
+        service = batch.view.service_named(name)
+        data = replace(service.data or DataRecord(), project_paths=[str(path)])
+        batch.put_state(replace(service, data=data))
+
+    await site.swarm.first.manager.store.update(Component.MANAGER, record)
+    await site.swarm.until(lambda: any(slot.home for slot in site.slots(name)))
+
+
+async def back_up_directory(site, location, name, path):
+    owner, binds = site.store.view().cluster().id, {bind_name("/files"): str(path)}
+    return (
+        await site.node.backups.run(order(location, name=f"{name}.1", volumes=[], binds=binds, owner=owner))
+    ).snapshot
+
+
+async def test_a_checkout_holds_its_service_and_an_inner_directory_gets_its_own_snapshot(sites, location, tmp_path):
+    old, new, outer = await sites("old"), await sites("new"), tmp_path / "shop/data"
+    (inner := outer / "db").mkdir(parents=True)
+    await old.set(location)
+    for name, path in (("web", outer), ("db", inner)):
+        await add_writer(old, name, path)
+        (inner / "rows").write_text(f"at the backup of {name}")
+        await back_up_directory(old, location, name, path)
+    await old.back_up()
+    shutil.rmtree(outer)
+    outer.mkdir()
+    (outer / "tracked").write_text("of a checkout")
+
+    rows = (await new.restore(location)).data
+    assert [row.state for row in rows] == ["failed", "failed"]
+    assert "Move the directory aside" in rows[0].message
+    assert len(new.store.view().site_restore().held) == 2
+    shutil.rmtree(outer)
+    await new.restore(location)
+    assert (inner / "rows").read_text() == "at the backup of db"
+    assert not new.store.view().site_restore().held
+
+
+async def test_replace_restores_a_projects_directory_only_to_a_path_without_data(sites, location, tmp_path):
+    site = await sites("site")
+    (path := tmp_path / "uploads").mkdir()
+    (path / "photo").write_text("data")
+    await site.set(location)
+    await add_writer(site, "web", path)
+    await back_up_directory(site, location, "web", path)
+    volumes, body = site.api()._volumes, BackupBody(name="web", replace=True)
+    with pytest.raises(Conflict, match="copy them from there"):
+        await volumes.restore(body)
+    shutil.rmtree(path)
+    service = site.service("web")
+    stopped = replace(service.spec, mode=replace(service.spec.mode, replicated=ReplicatedService(replicas=0)))
+    await site.control.update_service(service.id, stopped, service.meta.version)
+    await site.swarm.until(lambda: all(task.status.state > TaskState.RUNNING for task in site.store.view().all(Task)))
+    assert (await volumes.restore(body)).volumes == [str(path)]
+    assert (path / "photo").read_text() == "data"
+
+
+async def test_damage_marks_states_and_makes_no_backup_of_a_volume_due(sites, location):
+    site = await sites("site")
+    await site.set(location)
+    await add_writer(site, "web", path := location.parent / "uploads")
+    path.mkdir()
+    (path / "photo").write_text("data")
+    made = await back_up_directory(site, location, "web", path)
+
+    def record(batch):
+        service = batch.view.service_named("web")
+        status = BackupStatus(snapshot=made, started_at=batch.now, served_request=batch.view.site_backup().requested_at)
+        batch.put_state(replace(service, slots={1: replace(service.slots[1], backup=status)}))
+
+    await site.swarm.first.manager.store.update(Component.MANAGER, record)
+    repository = SiteRepository(order(location).repository, location.parent / "cache")
+    for index in (location / "index").iterdir():
+        for pack in json.loads(plain_restic(location, "cat", "index", index.name))["packs"]:
+            if pack["blobs"][0]["type"] == "data":
+                file = location / "data" / pack["id"][:2] / pack["id"]
+                content = file.read_bytes()
+                file.write_bytes(bytes([content[0] ^ 1]) + content[1:])
+    with pytest.raises(Damaged):
+        await repository.check((1, 1))
+    assert (await repository.site_snapshots())[0].damaged
+    assert [snapshot.damaged for snapshot in await repository.snapshots()] == [True]
+    backups = SiteBackups(site.swarm.first.manager.store, site.host(site.swarm.first), asyncio.Event())
+    await backups._list_and_drop_lost(repository, site.store.view().site_backup())
+    assert site.service("web").slots[1].backup.snapshot == made

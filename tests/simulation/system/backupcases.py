@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import random
+import re
 import sys
 from dataclasses import replace
 
@@ -15,6 +16,11 @@ from worker.volumes import headroom
 
 WEB = Service("web", "web", replicas=2, volume="uploads", node="m1")
 DATABASE = Service("store", "db", volume="data", dataset="store", replicas=1)
+
+
+class Disposable(Service):
+    def labels(self):
+        return super().labels() | {"shoal.disposable": "true"}
 
 
 def _backed_up(world, earlier=0):
@@ -50,6 +56,15 @@ async def one_command_backs_up_all_data_and_changes_nothing(user):
     assert _backed_up(world, 2) == ["shop_store.1"]
     command = await user.return_to_older_data(DATABASE, "restore", "--replace")
     assert command.status == 0, command.output
+
+    await world.until_quiet()
+    world.project = Project((Disposable(**vars(WEB)), DATABASE))
+    refusal = (await world.shoal_without_terminal("deploy")).output
+    assert re.search(r"takes away the backups of /\S+ of shop_web.*pass --yes", refusal), refusal
+    world.project = Project((WEB, DATABASE))
+    assert "pass --yes" in (await world.shoal_without_terminal("site", "off")).output
+    assert "Last backup" in await _succeeds(world, "site")
+    assert "no longer backed up" in await _succeeds(world, "site", "off", "--yes")
 
 
 async def a_removed_stack_keeps_its_snapshots_and_raises_no_alert(user):

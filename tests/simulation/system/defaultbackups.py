@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 from tests.simulation.system import kernel
 from tests.simulation.system.containers import ROWS
 from tests.simulation.system.disasters import GUARANTEE, back_up_site, lose_all_hosts
@@ -53,12 +55,21 @@ async def check_default_backups(user, rng):
     async with user.without_side_effects("a backup of the site"):
         has_succeeded = await back_up_site(user, rng)
     user.require(has_succeeded, GUARANTEE, f"the backup has failed without a fault:\n{world.transcript[-1].output}")
+    from manager.labels import backuppolicy
+
+    # The command accepts a snapshot of the last day. The next night must bring one of the data where it is now.
+    earlier = 0
+    if backuppolicy.DAILY.next(now := time.time_ns()) <= now + NIGHT_S * 10**9:
+        earlier = len(world.repository.snapshots)
+        await world.sleep(2 * NIGHT_S)
     for found in databases:
         sharing = [other.service for other in databases if other.data_volume == found.data_volume]
         is_named = not found.data_volume.startswith("/") and "com.docker.stack.deployed-by" in labels[found.service]
         if is_named and not any("shoal.backup" in labels[name] for name in sharing):
             # Also one from a label that was removed since, if it is in the site's repository.
-            rows = [made.files.get(found.data_volume, {}).get(ROWS, "") for made in world.repository.snapshots]
+            rows = [
+                made.files.get(found.data_volume, {}).get(ROWS, "") for made in world.repository.snapshots[earlier:]
+            ]
             text = f"the site's backup has succeeded, and no snapshot has the rows of {found.service}"
             user.require(any(found.env["DATASET"] in row for row in rows), GUARANTEE, text)
 

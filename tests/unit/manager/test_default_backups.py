@@ -5,12 +5,13 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict
+from api.errors import Conflict, InvalidArgument
+from api.rules.volumenames import bind_name
 from api.types.datarecords import DataRecord
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.levels import LEVEL, OLDEST_LEVEL
-from api.types.objects import NodeDescription, NodeState, NodeStatus
+from api.types.objects import Meta, NodeDescription, NodeState, NodeStatus, Task, TaskState, TaskStatus
 from api.types.site import SiteRestore
 from api.types.stacks import StackLock
 from api.types.swarm import Driver, GlobalService, Mount, ServiceMode, VolumeOptions
@@ -18,13 +19,18 @@ from api.types.volumeorders import VolumeReport
 from api.types.volumepeers import Snapshot
 from api.types.volumeviews import BackupBody
 from base.clock import NS
+from cli.swarm.common.compose import contains_home
+from cli.swarm.deploy.plan import withdrawals
+from cli.swarm.site.files import refuse_backed_up_key
 from daemon.access.stack.routes import RULES
-from daemon.features.volumes import snapshotchoice
+from daemon.features.volumes import inplace, snapshotchoice
 from manager.data.failedbackups import without_failed
 from manager.labels import backuppolicy
 from manager.labels.volumelabels import backup_policy
+from manager.site import coverage
 from manager.site.report import report, site_problems
-from manager.volumes import backups, defaultbackups, repositorychecks
+from manager.site.snapshots import SiteSnapshot, choose_snapshot
+from manager.volumes import backups, defaultbackups, repositorychecks, requests
 from tests.unit.manager import make
 from tests.unit.manager.test_site import FRESH, SETTINGS, named, view_of
 
@@ -90,10 +96,10 @@ def test_other_services_have_no_default():
     assert backuppolicy.policy_of(view_of(SITE), service).is_default
 
 
-def test_a_label_keeps_its_settings_and_gains_the_projects_directory():
+def test_a_label_keeps_its_settings_and_its_data():
     order = order_of(deployed(labels={"shoal.backup": "@hourly"}, mounts=[DATA, UPLOADS]))
     assert (order.is_default, order.keep, order.max_freeze_ns) == (False, {}, 30 * NS)
-    assert list(order.binds.values()) == [UPLOADS.source]
+    assert (order.volumes, order.binds) == (["data"], {})
 
 
 def test_the_default_leaves_a_volume_to_the_label_of_another_service():
@@ -209,3 +215,98 @@ def test_no_restore_chooses_a_damaged_snapshot():
     with pytest.raises(Conflict, match="pass --snapshot damaged"):
         snapshotchoice.choose(None, [damaged], body, "a")
     assert snapshotchoice.choose(None, [damaged], replace(body, snapshot="damaged"), "a") == damaged
+
+
+def test_a_damaged_replica_does_not_give_way_to_another():
+    other = Snapshot(id="other", name="db.2", time=1, volumes=["data"])
+    damaged = replace(other, id="damaged", name="db.1", failed=True, damaged=True)
+    with pytest.raises(InvalidArgument, match="choose one with --slot"):
+        snapshotchoice.choose(None, [other, damaged], BackupBody(name="db"), "a")
+
+
+def test_no_restore_chooses_a_damaged_state():
+    failed = SiteSnapshot(id="failed", time=1, owner="o", key="k", failed=True)
+    damaged = failed._replace(id="damaged", time=2, damaged=True)
+    assert choose_snapshot([failed, damaged], "k") == failed
+    assert choose_snapshot([damaged], "k", "damaged") == damaged
+    with pytest.raises(InvalidArgument, match="damage in all backups"):
+        choose_snapshot([damaged], "k")
+
+
+@pytest.mark.parametrize("newest", ["a", "b"])
+def test_a_shared_directory_comes_from_its_newest_snapshot(newest):
+    made = Snapshot(id="", name="", time=0, volumes=[bind_name("/uploads")], owner="o")
+    listed = {name: [replace(made, id=name, name=f"{name}.1", time=1 + (name == newest))] for name in "ab"}
+    (piece,) = coverage.assess_data(view_of(*(deployed(name, mounts=[UPLOADS]) for name in "ab")), listed, ["o"])
+    assert piece.source.snapshot.id == newest
+
+
+def test_a_dropped_labels_repository_counts_until_the_site_has_a_snapshot():
+    def find(**status):
+        service = replace(deployed(status=BackupStatus(**status)), previous_spec=deployed(labels=OWN).spec)
+        return backups.last_repository_of(view_of(SITE, service), service).location
+
+    with pytest.raises(InvalidArgument, match="secret backup"):  # that of the own repository
+        find()
+    assert find(snapshot="s", repository_id=SETTINGS.repository_id) == SETTINGS.location
+
+
+def test_an_older_node_fails_the_sites_backup_of_data():
+    older = replace(node(OLDEST_LEVEL), id="b")
+    assert f"node {older.shown_name} is upgraded" in report(view_of(SITE, node(), older, deployed()), NIGHT).data_error
+    assert not report(view_of(SITE, node(), older, deployed(labels=OWN)), NIGHT).data_error
+
+
+def test_data_at_scale_zero_is_still_backed_up():
+    status = replace(WAITING, snapshot="s", taken_at=NIGHT - HOUR)
+    assert starts(replace(deployed(), slots={1: SlotStatus(home="a", backup=status, removed_at=1)}))
+
+
+def test_shared_data_belongs_to_its_oldest_service():
+    first = deployed("web")
+    second = replace(deployed("jobs", mounts=[DATA, UPLOADS]), meta=Meta(created_at=first.meta.created_at + 1))
+    assert order_of(first, second).volumes == ["data"]
+    order = order_of(second, first)
+    assert (order.volumes, list(order.binds.values())) == ([], [UPLOADS.source])
+
+
+def test_a_freeze_that_timed_out_is_remembered_until_a_snapshot_or_a_request():
+    def after(service, **result):
+        ended = backups.apply_report(service, "a", VolumeReport(id="run", has_copied=True, **result), NIGHT)
+        return ended, planned(ended, now=NIGHT + 48 * HOUR)
+
+    failed, running = after(planned(deployed()), error="timeout", freeze_timed_out=True)
+    assert orders(running)[0].freeze_timed_out
+    assert after(running, error="not frozen")[0].slots[1].backup.freeze_timed_out
+    assert not after(running, snapshot="s", done=True)[0].slots[1].backup.freeze_timed_out
+    assert not order_of(failed, site=replace(SITE, requested_at=NIGHT)).freeze_timed_out
+    asked = requests.with_backup(view_of(SITE, node(), failed), "db", 0, NIGHT, lambda: "run")
+    assert not orders(asked)[0].freeze_timed_out
+
+
+def test_a_directory_is_not_restored_below_a_running_task():
+    service, paths = deployed(mounts=[UPLOADS]), {"up": UPLOADS.source}
+    task = Task(id="t", service_id="db", node_id="a", spec=make.template(), status=TaskStatus(state=TaskState.RUNNING))
+    inplace.check(view_of(service, task), "db", "b", paths, [], [])
+    with pytest.raises(Conflict, match="Scale it to 0"):
+        inplace.check(view_of(service, task), "db", "a", paths, [], [])
+
+
+def test_the_key_stays_out_of_the_backups(tmp_path, monkeypatch):
+    directories = report(view_of(deployed(mounts=[UPLOADS]))).directories
+    refuse_backed_up_key(tmp_path / "site.key", directories)
+    (tmp_path / "link").symlink_to(UPLOADS.source)
+    with pytest.raises(InvalidArgument, match="would enter the repository"):
+        refuse_backed_up_key(tmp_path / "link/site.key", directories)
+    monkeypatch.setenv("HOME", "/home/ann")
+    assert [contains_home(path) for path in ("/home", "/home/ann", "/home/ann/shop")] == [True, True, False]
+
+
+def test_a_new_disposable_label_takes_backups_away():
+    def lost(before, after):
+        specs = [deployed(labels=labels, mounts=[DATA, UPLOADS]).spec for labels in (before, after)]
+        return [gone.subject for gone in withdrawals.find_disposed({"db": specs[0]}, specs[1:], [UPLOADS.source])]
+
+    assert lost({"shoal.disposable": "/data"}, {"shoal.disposable": "true"}) == ["/uploads of db"]
+    assert lost({}, {"shoal.disposable": "/data"}) == ["/data of db"]
+    assert lost(OWN, OWN | {"shoal.disposable": "true"}) == lost({}, {}) == []

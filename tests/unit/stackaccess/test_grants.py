@@ -10,6 +10,7 @@ from api.errors import Forbidden, InvalidArgument
 from api.rules.grants import Scope, equals_root
 from api.types.access import ApiClient, ClientBody
 from api.types.auth import AuthConfig
+from api.types.dataplan import DataRequest
 from api.types.labels import ANONYMOUS_LABEL, BUILD_KEY
 from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.secret import DependencySpec
@@ -19,7 +20,7 @@ from daemon.swarm.imagepins import _stored_login
 from manager import operations as ops
 from manager.access.expiry import NOTICE_NS, expiry_problems
 from manager.access.stack.ownership import ImageUse, Ownership
-from manager.access.stack.specs import check_new_dependency
+from manager.access.stack.specs import check_data_request, check_new_dependency
 from manager.access.stack.tasks import confine_task
 from manager.images.pins import with_pin
 from manager.stacks import history
@@ -522,3 +523,19 @@ async def test_a_host_name_stays_claimed_for_a_rollback(tmp_path):
         await world.refuses("POST", world.update(), spec(change=site("b.example.com")))
         await world.allow("host:b.example.com")
         await world.ok(world.ci, "POST", world.update(), spec(change=site("b.example.com")))
+
+
+async def test_a_new_project_path_needs_its_grant(tmp_path):
+    async with world_in(tmp_path) as world:
+        mounting = spec(change=mount(Type="bind", Source="/srv/a"))
+        await world.ok(world.admin, "POST", world.update(), mounting)
+        plan, claim = "/swarm/stacks/shop/data-plan", {"Services": [{"Spec": mounting, "ProjectPaths": ["/srv/a"]}]}
+
+        def check(body):
+            owner = Ownership.of_client(world.manager.store.view(), "ci")
+            check_data_request(owner, "shop", msgspec.convert(body, DataRequest))
+
+        check({"Services": [{"Spec": mounting}]})
+        await world.refuses("POST", plan, claim)
+        await world.allow("bind:/srv/a")
+        check(claim)

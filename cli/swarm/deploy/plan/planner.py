@@ -10,11 +10,13 @@ from api.client.client import Client
 from api.rules.hints import describe_accepted
 from api.types.dataplan import DataPlan, DataRequest, DataService, RefusalCode
 from api.types.labels import CANARY
+from api.types.site import SiteReport
 from api.types.stacks import Result
 from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.swarm_views import TaskView
 from api.types.volumeviews import Images
 from cli import output
+from cli.swarm.common.compose import contains_home
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
@@ -25,7 +27,7 @@ from cli.swarm.deploy.plan import copycommands, dataplan, plantext, replacement,
 from cli.swarm.deploy.plan.changes import Comparison
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.revert import Present, Revert
-from cli.swarm.deploy.plan.withdrawals import BACKED_UP, Withdrawal
+from cli.swarm.deploy.plan.withdrawals import BACKED_UP, DISPOSED, Withdrawal
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, specs_outside
 from cli.swarm.deploy.translate import images
@@ -109,6 +111,7 @@ class Planner:
             if not is_restore:
                 present = {name: service.spec for name, service in current.items()}
                 self.withdrawals = withdrawals.find(present, changes.changed_specs(), changes.removed_names)
+                self.withdrawals += self._find_disposed(present, changes)
                 if stack.is_from_file:
                     self.removed_safeguards = self._list_removed_safeguards(present, changes)
                 self._note_other_stacks(changes)
@@ -137,7 +140,14 @@ class Planner:
         planned |= {spec.name: spec for spec in changes.changed_specs()}
         clauses = safeguards.list_lost_protections(list(planned.values()), present, with_other_passwords=False)
         unscheduled = [gone.subject for gone in self.withdrawals if gone.what == BACKED_UP and gone.service in planned]
+        clauses = [*clauses, *(f"the backups of {gone.subject}" for gone in self.withdrawals if gone.what == DISPOSED)]
         return clauses + [f"the backup schedule of {name}" for name in unscheduled]
+
+    def _find_disposed(self, present: Mapping[str, ServiceSpec], changes: Plan) -> list[Withdrawal]:
+        paths = {path for service in changes.stack.services for path in service.project_paths}
+        disposed = withdrawals.find_disposed(present, changes.changed_specs(), paths)
+        # A site without a repository has no backups to lose.
+        return disposed if disposed and self._client.get("/swarm/site", SiteReport).snapshot else []
 
     def _note_other_stacks(self, changes: Plan) -> None:
         """Says which of them serve a host name that this one gives up, takes over or redirects to."""
@@ -161,7 +171,10 @@ class Planner:
         self.data_request = DataRequest(
             services=[
                 DataService(
-                    spec=service.spec, project_paths=service.project_paths, external_volumes=service.external_volumes
+                    spec=service.spec,
+                    project_paths=service.project_paths,
+                    home_paths=list(filter(contains_home, service.project_paths)),
+                    external_volumes=service.external_volumes,
                 )
                 for service in stack.services
             ],
@@ -311,6 +324,7 @@ class Planner:
             changes = self._plan_revert(exact, current, is_restore=False)
             lost += kept
         lost += [f"the backup schedule of {gone.subject}" for gone in self.withdrawals if gone.what == BACKED_UP]
+        lost += [f"the backups of {gone.subject}" for gone in self.withdrawals if gone.what == DISPOSED]
         self.lost_safeguards = list(dict.fromkeys(lost))
         return changes
 

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from api.rules import httplabels
+from api.rules import disposable, httplabels
 from api.rules.rollout.addresses import Address, name_port
 from api.types.labels import BACKUP
 from api.types.swarm import ServiceSpec
@@ -19,11 +19,12 @@ from cli.swarm.deploy.model import written_sources_by_path
 SERVED: Final = "served"
 BACKED_UP: Final = "backed up by its label"
 """The site's default backups may go on."""
+DISPOSED: Final = "backed up"
 
 
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
     subject: str
-    """A host name, perhaps with a path; a port as `name_port` has it; or a service that loses its backups."""
+    """A host name, perhaps with a path; a port as `name_port` has it; or what loses its backups."""
     service: str
     what: str
     """Completes "is no longer"."""
@@ -68,6 +69,28 @@ def find(
         if BACKUP in spec.labels and not keeps_schedule and not has_successor:
             withdrawals[name] = Withdrawal(subject=name, service=name, what=BACKED_UP)
     return list(withdrawals.values())
+
+
+def find_disposed(
+    present: Mapping[str, ServiceSpec], changed: Iterable[ServiceSpec], project_paths: Collection[str]
+) -> list[Withdrawal]:
+    """The data whose default backups a new `shoal.disposable` ends."""
+    found = []
+    for spec in changed:
+        before = present.get(spec.name)
+        if before is None or BACKUP in before.labels or BACKUP in spec.labels:
+            continue
+        if before.mode.on_each_node or before.mode.is_job:
+            continue
+        covered = {
+            source
+            for path, source in written_sources_by_path(before).items()
+            if not disposable.covers_path(before.labels, path) and (source[:1] != "/" or source in project_paths)
+        }
+        for path, source in written_sources_by_path(spec).items():
+            if source in covered and disposable.covers_path(spec.labels, path):
+                found.append(Withdrawal(subject=f"{path} of {spec.name}", service=spec.name, what=DISPOSED))
+    return found
 
 
 def _list_prefixes(spec: ServiceSpec) -> list[tuple[str, str]]:
