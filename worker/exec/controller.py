@@ -46,6 +46,7 @@ from worker.exec.step import (
     needs_pages,
     needs_ports,
     next_step,
+    shutdown_status,
     stop_grace_ns,
     watch_s,
 )
@@ -392,6 +393,8 @@ class Controller:
             await self._report_start_failure(action, error)
             return
         log.warning("action failed task_id=%s action=%s error=%s", self.task.id, action.value, error)
+        if action is Action.REMOVE and not self.status.state.terminal:  # a client waits for this end
+            await self._set_status(shutdown_status(self.status, seen, self._clock.now_ns()))
         await self._pause()
 
     def _awaits_space(self, error: ShoalError) -> bool:

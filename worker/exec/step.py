@@ -218,6 +218,13 @@ def failure_status(status: TaskStatus, error: str, now_ns: int) -> TaskStatus:
     return replace(ended, port_check=PortCheck.NONE, check_output="", held=None)
 
 
+def shutdown_status(status: TaskStatus, seen: Observation, now_ns: int) -> TaskStatus:
+    """The status of a stopped task whose container cannot be removed."""
+    ended = _step_to_state(TaskState.SHUTDOWN, status, seen, now_ns).status
+    assert ended is not None
+    return ended
+
+
 def stop_grace_ns(task: Task) -> int:
     """How long a container may take to obey the stop signal."""
     grace = task.spec.container_spec.stop_grace_period
@@ -236,8 +243,8 @@ def _step_when_ended(task: Task, seen: Observation) -> Step:
 
 
 def _step_when_stopping(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
-    """A task that is being removed ends only when its container is gone. A client that waits for that end goes on to
-    remove the task's volumes."""
+    """A task that is being removed ends only when its container is gone, or its removal has failed. A client that
+    waits for that end goes on to remove the task's volumes."""
     if seen.phase is Phase.RUNNING:
         return Step(action=Action.STOP)
     if task.desired_state is TaskState.REMOVE and seen.phase is not Phase.ABSENT:

@@ -193,3 +193,13 @@ async def test_a_start_that_fails_tells_the_engines_exit_code() -> None:
     async with running(driven):
         failed = await driven.reaches(S.FAILED)
     assert (failed.exit_code, failed.container_id) == (127, "container-1")
+
+
+async def test_a_removed_task_ends_although_its_container_cannot_be_removed() -> None:
+    driven = Driven(FakeEngine())
+    driven.engine.fail("remove", *[Internal("device or resource busy")] * 1000)
+    async with running(driven):
+        await driven.reaches(S.RUNNING)
+        driven.controller.retire()
+        assert (await driven.reaches(S.SHUTDOWN)).exit_code == 143
+        assert "t1" in driven.engine.boxes
