@@ -8,8 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 from api.errors import Conflict
+from api.types.levels import OLDEST_RELEASE
 from cli.swarm.nodes import packages, rolling
-from cli.swarm.nodes.releases import check_no_skip
+from cli.swarm.nodes.releases import check_no_skip, list_oldest
 from daemon import VERSION
 from tests.releases import RELEASES
 
@@ -64,3 +65,7 @@ def test_a_dry_run_refuses_a_skip(monkeypatch, versions, is_refused):
 def test_a_package_that_is_newer_than_the_client_skips_no_release():
     with pytest.raises(Conflict, match=r"on b is too old.*Install 0\.98\.0"):
         check_no_skip([node("a", VERSION), node("b", VERSION)], "a", "0.99.0")
+
+
+def test_the_nodes_of_the_release_before_this_one():
+    assert list_oldest([node("a", OLDEST_RELEASE), node("b", VERSION)]) == ["a"]

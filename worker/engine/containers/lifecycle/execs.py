@@ -302,7 +302,8 @@ class Execs:
         for item in items:
             if item.running and item.process is None:
                 await item.launched.wait()
-        for container_id in {item.container.id for item in items}:
+        # A container keeps only its last execs, so any container may have a process of a forgotten one.
+        for container_id in [container.id for container in self._deps.store.all() if container.running]:
             processes = [item.process for item in items if item.container.id == container_id]
             running = [process.pid for process in processes if process is not None and not process.ended]
             with suppress(NotFound, FileNotFoundError):  # the container has ended
