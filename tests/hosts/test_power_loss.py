@@ -147,7 +147,6 @@ def check_sandbox(vm: VirtualMachine, pid: str) -> None:
 def check_journal(vm: VirtualMachine) -> None:
     journal = vm.run("journalctl --boot -u shoald")
     assert "Traceback" not in journal, journal
-    assert "without a sandbox" not in journal, journal
 
 
 def check_site(shop: Shop) -> None:

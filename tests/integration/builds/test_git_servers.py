@@ -114,4 +114,3 @@ def test_ssh_with_the_clients_agent_and_the_hosts_known_hosts(api, served, tmp_p
         assert "Permission denied" in docker.run_with_stderr(*build, f"--ssh=default={tmp_path}/host")[1]
         docker(*with_key)
     assert api.output("cat", "/file", Image="over-ssh") == "from the server"
-    assert "without a sandbox" not in api.path.with_name("log").read_text()

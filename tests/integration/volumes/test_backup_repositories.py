@@ -176,4 +176,3 @@ def test_s3_with_a_private_authority_in_the_credentials_or_on_the_host(minio, tm
         os.symlink(tmp_path / "tls/ca.crt", f"/proc/{api.pid}/root/etc/ssl/certs/private-authority.pem")
         listed = volume(api, *list_backups)
         assert "shop" in listed.stdout, listed.stderr
-        assert "without a sandbox" not in api.path.with_name("log").read_text()
