@@ -31,24 +31,28 @@ class LatestImages:
         self._digests: dict[str, str] = {}
         self._deadline_s = time.monotonic() + RESPONSE_S
         # The command does not wait for daemon threads when it exits.
-        names = {spec.labels[IMAGE] for spec in self._specs}
-        self._threads = [threading.Thread(target=self._look_up, args=(name,), daemon=True) for name in names]
-        for thread in self._threads:
+        names = sorted({spec.labels[IMAGE] for spec in self._specs})
+        self._threads = {name: threading.Thread(target=self._look_up, args=(name,), daemon=True) for name in names}
+        for thread in self._threads.values():
             thread.start()
 
     def describe(self) -> list[str]:
-        """Returns a line for each image that its registry has replaced."""
-        for thread in self._threads:
+        """Returns a line for each image that its registry has replaced, or has not reported in time."""
+        for thread in self._threads.values():
             thread.join(max(self._deadline_s - time.monotonic(), 0))
+        late = [name for name, thread in self._threads.items() if thread.is_alive()]
         outdated: dict[str, list[str]] = {}
         for spec in self._specs:
             name, pinned = spec.labels[IMAGE], spec.task_template.container_spec.image.partition("@")[2]
             if self._digests.get(name, pinned) != pinned:
                 outdated.setdefault(name, []).append(spec.name)
-        return [
+        lines = [
             f"{', '.join(services)}: the registry has another image for {name}. To get it, deploy with --pull"
             for name, services in outdated.items()
         ]
+        if late:
+            lines.append(f"could not check {', '.join(late)} for another image: the registry did not respond in time")
+        return lines
 
     def _look_up(self, name: str) -> None:
         with self._lookups.for_thread() as own, suppress(ShoalError):  # the service has its image all the same
