@@ -120,6 +120,7 @@ class Daemon:
             Route("GET", "/swarm/stacks/{name}/revisions", history),
             Route("GET", "/swarm/alerts", alerts),
             Route("POST", "/services/{id}/update", change),
+            Route("POST", "/swarm/stacks/{name}/data-plan", change),
             Route("GET", "/swarm/picture", pieces),
             Route("GET", "/events", events),
         ]
@@ -172,6 +173,15 @@ async def world(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator
     await page.close()
     await backend.close()
     await found.api.close()
+
+
+async def test_the_counts_of_the_scale_button_reach_the_plan_of_the_data(world: World) -> None:
+    await world.enter()
+    counts = {"Counts": {"shop_db": 2}}
+    assert (await world.ask("POST", "/api/swarm/stacks/shop/data-plan", json=counts))[0] == 200
+    ((path, _, body),) = world.daemon.changes
+    assert path.endswith("/swarm/stacks/shop/data-plan")
+    assert body == counts
 
 
 async def test_a_session_and_its_streams_end_with_the_access_of_the_client_that_opened_it(world: World) -> None:
