@@ -56,3 +56,5 @@ class DataRecord(Record, frozen=True, kw_only=True):
     """The places that a deployment has found in the project's directory. Backups include them."""
     awaited_restore: bool = False
     """At its last removal, the service was still waiting for `shoal site restore` to bring back its data."""
+    had_lost_members: bool = False
+    """At its last removal, the node of one of its members had left the swarm."""

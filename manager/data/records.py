@@ -16,7 +16,7 @@ from api.types.datarecords import DataRecord, Grant, RecordedMount
 from api.types.labels import STACK_LABEL
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_anonymous, repository_of
-from api.types.objects import Service, TaskState
+from api.types.objects import Node, Service, TaskState
 from api.types.stacks import ONE_OFF_LABEL, Result, StackLock, StackRevision
 from api.types.swarm import IMAGE_ID_LABEL, MONITOR_NS, ServiceSpec
 from api.types.volumelocations import DataLocation, location_id
@@ -299,7 +299,18 @@ def record_after_removal(view: View, service: Service) -> DataLocation | None:
     identifier = location_id(stack, f"service {name}")  # no volume has a space in its name
     row = view.get(DataLocation, identifier) or DataLocation(id=identifier, stack=stack, name=name, node_id="")
     record = replace(record, command="", awaited_restore=awaits_restore(view, service))
+    record = replace(record, had_lost_members=has_lost_members(view, name))
     return replace(row, node_id=first.home if first is not None else "", removed=record)
+
+
+def has_lost_members(view: View, name: str) -> bool:
+    """Return whether a member of this replicated service has its volumes on a node that has left the swarm."""
+    return any(
+        volume_set.membership is not None
+        and volume_set.membership.owner.service == name
+        and view.get(Node, volume_set.node_id) is None
+        for volume_set in view.all(VolumeSet)
+    )
 
 
 def awaits_restore(view: View, service: Service) -> bool:

@@ -83,7 +83,7 @@ class FilePhases:
         self._reader = reader
         self._promotion = None if options.images_from is None else Promotion(client, options.images_from)
         self._variables: list[SetVariable] = []
-        self._empty_variables: list[str] = []
+        self._empty_variables: list[str] | None = None
         self._latest: LatestImages | None = None
         self._before_build: dict[str, Deployed] = {}
         self.revision = RevisionBody()
@@ -295,7 +295,7 @@ class FilePhases:
                 is_fresh = is_fresh or promotion is not None
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
             if before is None:
-                service.risks += anonymous.find_abandoned(lookups, service.spec, leaving)
+                service.risks += anonymous.find_abandoned(lookups, service.spec, leaving, self._options.empty_volumes)
             else:
                 self._planner.hidden_files += hiddenfiles.describe_hidden_files(lookups, before.spec, service.spec)
             self._planner.notes += assets.find_warnings(lookups, service.spec)

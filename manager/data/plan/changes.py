@@ -199,16 +199,19 @@ class _Judge:
     def _leaves_anonymous_volume(self, mount: RecordedMount, earlier: Predecessor) -> bool:
         """For a rename that also changes the image, as from redis to valkey. The file names neither volume, so the user
         has not chosen the new one."""
-        plan = self._plan
+        plan, spec = self._plan, self._service.spec
         present = plan.view.service_named(earlier.service)
         if present is None or earlier.service not in plan.request.leaving or plan.request.is_rollback:
             return False
+        if not (plan.has_same_image(earlier.service, spec) or plan.has_same_command(earlier.service, spec)):
+            return False  # unrelated images also share a path such as /data
         is_unnamed = mount.is_anonymous and earlier.mount.is_anonymous and mount.target == earlier.mount.target
         return is_unnamed and not disposable.covers_path(present.spec.labels, mount.target)
 
     def _needs_flag_with_files(self, mount: RecordedMount, earlier: RecordedMount) -> bool:
         """Return whether `_find_objection` refuses the place even after the user has filled it."""
-        return mount.place in earlier.left or mount.is_anonymous or self._other_use(mount, earlier) is not None
+        is_no_copy = mount.is_anonymous or _is_other_directory_below(mount, earlier)
+        return mount.place in earlier.left or is_no_copy or self._other_use(mount, earlier) is not None
 
     def _advice_to_choose(self, earlier: Predecessor) -> str:
         """Return it if a rename is ambiguous. The advice to mount one volume could name another service's data."""
@@ -249,6 +252,8 @@ class _Judge:
             # To rename that volume in the file would change its other use too.
             remedy = copies.advise_keeping_mount(plan, earlier)
             return _Objection(f"is the data of {owner.service} at {owner.mount.target}", remedy)
+        if _is_other_directory_below(mount, earlier):
+            return _Objection(f"covers only a part of {earlier.target}", remedy)
         if mount.subpath and slot == 1 and not subpaths.has_files(plan, new, mount.subpath):
             return _Objection(f"has no files in its subpath {mount.subpath}", remedy)
         return None if plan.has_data(new) else _Objection("is empty", remedy)
@@ -261,6 +266,12 @@ class _Judge:
             if not is_prepared and earlier.place not in owner.mount.left:
                 return owner
         return None
+
+
+def _is_other_directory_below(mount: RecordedMount, earlier: RecordedMount) -> bool:
+    """Its files may be anything, such as a configuration, and the rest of the earlier path would have no mount."""
+    is_below = MountIndex([earlier]).find_above(mount.target) is not None
+    return is_below and is_path(mount.place) and not mount.place.startswith(f"{earlier.place}/")
 
 
 def _describe_remedy(plan: Plan, earlier: RecordedMount, mount: RecordedMount) -> str:

@@ -46,8 +46,12 @@ def _describe_loss(plan: Plan, place: str) -> str:
 
 
 def _describe_lost_members(plan: Plan, service: Planned, mount: RecordedMount, slots: Collection[int]) -> str:
-    """A record names only one member's node. So for a replicated service, the volumes themselves have to be there."""
-    if not is_replicated(service.spec.labels) or not plan.owners_of(mount.place):
+    """For `_describe_loss`, a record names only the first member's node."""
+    if not is_replicated(service.spec.labels) or plan.request.is_rollback:
+        return ""
+    # While all its nodes are in the swarm, the user has deleted the volumes, or they were never made.
+    owners = plan.owners_of(mount.place)
+    if not any(_has_lost_members(plan, name) for name in owners):
         return ""
     # The members wait for a node that does not respond.
     if any(member.volume_set.node_id in plan.survey.silent for member in service.sets.values()):
@@ -55,3 +59,8 @@ def _describe_lost_members(plan: Plan, service: Planned, mount: RecordedMount, s
     if any(plan.copies_of(name_for_slot(mount.place, slot)) for slot in slots):
         return ""
     return "is on no node any more, so all members would start empty"
+
+
+def _has_lost_members(plan: Plan, name: str) -> bool:
+    had_lost = name in plan.removed and plan.records[name].had_lost_members
+    return had_lost or records.has_lost_members(plan.view, name)

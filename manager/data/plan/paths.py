@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Iterator, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,6 +21,8 @@ from manager.data.places import describe_place, is_path, name_for_slot
 from manager.data.plan import copies, datacopy, subpaths
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
+
+_CONFIGURATION_ENDINGS: Final = (".conf", ".cfg", ".cnf", ".ini", ".toml", ".yaml", ".yml", ".properties", "/Caddyfile")
 
 
 class Nesting(NamedTuple):
@@ -180,6 +182,7 @@ def check(
         _check_moved(plan, service)
         if not plan.request.is_rollback:
             _check_shifted(plan, service)
+            _check_second_paths(plan, service)
     # Data to which another service goes on writing does not become outdated.
     dropped = [mount for mount in dropped if plan.is_given_up(mount)]
     successor = next((mount for mount in gained if mount.target in new_targets), None)
@@ -290,8 +293,7 @@ def _refuse_replacement(plan: Plan, service: Planned, text: str, earlier: Record
     if plan.has_data(new):
         advice = datacopy.advise_new_volume(plan, mount)
     elif not _advice_to_choose(plan, service):
-        is_elsewhere = MountIndex([mount]).find_overlapping(earlier.target) is None
-        needs_flag = bool(plan.owners_of(new)) or (is_path(new) and is_elsewhere)
+        needs_flag = bool(plan.owners_of(new)) or not _covers(MountIndex([mount]), earlier.target)
         advice = datacopy.advise_copy(plan, service, earlier, mount, needs_flag=needs_flag)
     plan.refuse_unless_allowed([service], text, *advice.remedies, places=[new, old], copy=advice.copy)
 
@@ -315,9 +317,9 @@ def _check_dropped(
         for mount in _find_new_mounts(plan, service)
         if not plan.has_data(name_for_slot(mount.place, 1)) or _belongs_to_another_service(plan, service, mount)
     )
-    # A new volume with files is the user's copy. A directory with files may be anything, such as a configuration.
-    has_copy = any(not is_path(mount.place) for mount in gained)
     new_mounts = MountIndex(_find_new_mounts(plan, service))
+    is_rollback = plan.request.is_rollback
+    is_new = service.before is None and _earlier_name(plan, service) == service.name
     for earlier in dropped:
         old = name_for_slot(earlier.place, 1)
         nesting = nestings.get(earlier.target)
@@ -336,12 +338,43 @@ def _check_dropped(
             why = "is the data of another service" if plan.has_data(new) else copies.describe_emptiness(plan, old)
             text += f", but it would mount {describe_place(new)} at {substitute.target} instead, which {why}"
             _refuse_replacement(plan, service, f"{text}. {remedy}", earlier, substitute)
-        elif service.before is None or not plan.is_given_up(earlier):
+        elif is_new or not plan.is_given_up(earlier):
             continue
-        elif not (nesting or has_copy or new_mounts.find_overlapping(earlier.target) or plan.request.is_rollback):
+        elif not (nesting or _covers(new_mounts, earlier.target) or _is_configuration(earlier) or is_rollback):
             _refuse_unmounted(plan, service, earlier, gained)
         elif plan.has_data(old):
             plan.warn(service, f"no longer writes to {describe_place(old)}, which keeps the data of {earlier.target}")
+
+
+def _is_configuration(mount: RecordedMount) -> bool:
+    """By its name, because a single file may also be data, such as that of SQLite or `acme.json`."""
+    return is_path(mount.place) and mount.target.endswith(_CONFIGURATION_ENDINGS)
+
+
+def _covers(mounts: MountIndex, target: str) -> bool:
+    """Only a mount at or above a path can be the user's copy of its files. Any other may be a configuration."""
+    return (mounts.at(target) or mounts.find_above(target)) is not None
+
+
+def _check_second_paths(plan: Plan, service: Planned) -> None:
+    """Data that stays mounted at another of its paths, such as one for backups, is still missing at the dropped one."""
+    name = _earlier_name(plan, service)
+    mounts = MountIndex(RecordedMount(target=target, place="") for target in _mount_targets_of(service.spec))
+    mounted = {plan.identity(name_for_slot(place.name, 1)) for place in service.places}
+    had = {(mount.target, mount.place) for mount in _earlier_mounts(plan, service)}
+    # The other checks judge data that gets a path.
+    moved = {plan.identity(name_for_slot(new.place, 1)) for new in service.mounts if (new.target, new.place) not in had}
+    uncovered = [mount for mount in _earlier_mounts(plan, service) if not _covers(mounts, mount.target)]
+    for earlier in _without_dispensable(plan, service, uncovered):
+        old = name_for_slot(earlier.place, 1)
+        is_left = plan.identity(old) in mounted and plan.identity(old) not in moved
+        if not is_left or _is_configuration(earlier) or not copies.may_have_data(plan, old):
+            continue
+        writers = (
+            plan.spec_after(other) for other in plan.writers.get(plan.identity(old), ()) if other.spec.name != name
+        )
+        if not any(spec and plan.identity(old) in plan.identities_written_by(spec, 1) for spec in writers):
+            _refuse_unmounted(plan, service, earlier, ())
 
 
 def _refuse_unmounted(plan: Plan, service: Planned, earlier: RecordedMount, gained: Sequence[RecordedMount]) -> None:

@@ -89,7 +89,8 @@ def test_a_second_replica_needs_the_node_of_a_volume_that_has_become_read_only(t
 def test_an_empty_volume_does_not_replace_the_data_from_a_level_above_or_below(mounts):
     second = {"db": make_service(*mounts)}
     assert find_refused_places(DATABASE, second) == ["new"]
-    assert find_refused_places(DATABASE, second, filled=["data", "new"]) == []
+    is_below = mounts == ["new:/db/data/18:ro"]
+    assert find_refused_places(DATABASE, second, filled=["data", "new"]) == (["data"] if is_below else [])
 
 
 @pytest.mark.parametrize("labels", [{}, GUARDED], ids=["unguarded", "guarded"])
@@ -134,7 +135,9 @@ def test_only_a_job_fills_a_volume_for_another_service(owner, target):
     second = {"db": make_service(f"new:{target}")}
     job = owner | {"deploy": {"mode": "replicated-job"}}
     assert find_refused_places(DATABASE | {"other": owner}, second, filled=["data", "new"]) == ["new"]
-    assert find_refused_places(DATABASE | {"other": job}, second, filled=["data", "new"]) == []
+    assert find_refused_places(DATABASE | {"other": job}, second, filled=["data", "new"]) == (
+        ["data"] if target == "/other" else []
+    )
     scheduled = owner | {"deploy": {"mode": "replicated-job", "labels": {"shoal.schedule": "@daily"}}}
     assert find_refused_places(DATABASE | {"other": scheduled}, second, filled=["data", "new"]) == ["new"]
 

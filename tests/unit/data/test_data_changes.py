@@ -43,8 +43,8 @@ def test_a_renamed_volume_is_refused_whatever_else_changes(key, target) -> None:
 def test_a_path_is_not_dropped_for_an_empty_volume_at_another_one() -> None:
     (risk,) = check({"db": at("new", "/var/cache")}).risks
     assert "its data at /data is in volume old, but it would mount volume new at /var/cache instead" in risk
-    warning = "s_db: no longer writes to volume old, which keeps the data of /data"
-    assert check({"db": at("new", "/var/cache")}, NEW) == ([], [warning]), "the user has filled it"
+    (filled,) = texts(plan({"db": at("new", "/var/cache")}, OLD, NEW, before={"db": at("old")}))
+    assert "that path would have no mount" in filled, "the files of a cache are no copy"
     assert check({"pg": at("new", "/var/cache", image="other")}) == ([], [])
     assert check({"db": at("new", "/var/cache"), "pg": at("old")}) == ([], []), "another service continues the data"
 
@@ -54,7 +54,7 @@ def test_a_service_does_not_return_to_the_only_volume_that_it_had_at_another_pat
     first, second = stack_of({"db": at("old")}), {"db": at("new", "/vendor/pg", image="vendor-pg")}
     swarm = Swarm()
     swarm.deploy(first)
-    swarm.deploy(second, OLD, NEW)
+    swarm.deploy(second, OLD, NEW, allow_empty_volumes=["old"])
     first.is_rollback = is_rollback
     assert texts(swarm.admit(first, OLD, NEW).plan, RefusalCode.LEFT_DATA)
     assert not texts(swarm.admit(first, OLD, replace(NEW, empty=True)).plan), "nothing was written since"
@@ -63,9 +63,9 @@ def test_a_service_does_not_return_to_the_only_volume_that_it_had_at_another_pat
 
 def test_a_service_with_several_volumes_may_drop_one_and_mount_it_again() -> None:
     swarm = Swarm()
-    for extra in ("old", "new", "old"):
-        found = swarm.deploy({"db": mounting("rows", extra)}, OLD, NEW)
-    assert found.warnings == ["s_db: no longer writes to volume new, which keeps the data of /new"]
+    for extras in (["old"], ["old", "new"], ["new"]):
+        swarm.deploy({"db": mounting("rows", *extras)}, OLD, NEW, allow_empty_volumes=["old"])
+    assert not swarm.admit(stack_of({"db": mounting("rows", "new", "old")}), OLD, NEW).plan.refusals
 
 
 def test_the_name_of_a_build_says_nothing_about_its_program() -> None:

@@ -6,6 +6,7 @@ import pytest
 
 from api.types.objects import Node
 from api.types.site import SiteRestore
+from api.types.volumesets import Member, Membership, VolumeSet
 from tests.unit.data.stacks import Swarm, at, copy, stack_of, texts
 
 
@@ -43,6 +44,15 @@ def test_a_replicated_service_does_not_return_without_any_of_its_volumes():
     swarm, members = Swarm(), {"db": at("data", replicas=2, labels={"shoal.volumes": "replicated"})}
     swarm.deploy(members, homes=())  # the record of a removed service names no node for members that were lost
     swarm.remove("s_db")
+    assert not swarm.admit(stack_of(members)).plan.refusals, "nothing was lost"
+    swarm.deploy(members, homes=())
+    owner = Member(service="s_db", slot=2)
+    lost = VolumeSet(
+        id="set", node_id="gone", volumes=["data"], members=[owner], membership=Membership(group="g", owner=owner)
+    )
+    swarm.put(lost)
+    swarm.remove("s_db")
+    swarm.delete(lost)
     assert texts(swarm.admit(stack_of(members)).plan), "all members start empty"
     assert_needs_data_or_flag(swarm, members, "data", "is on no node any more")
     assert not swarm.admit(stack_of(members), copy("data", "w1", empty=True)).plan.refusals

@@ -288,3 +288,28 @@ def test_a_mount_may_go_with_its_service_or_while_another_one_writes_to_it():
     swarm.deploy({"db": mounts({"/pg/data": "data"}), "web": writer})
     for services in ({"db": mounts({}), "web": writer}, {"proxy": mounts({}, image="proxy")}):
         assert not swarm.admit(stack_of(services), *filled("data")).plan.refusals
+
+
+@pytest.mark.parametrize("name", ["db", "pg"])
+@pytest.mark.parametrize("others", [{}, {"/cache": "other"}, {"/pg/data/conf": "/srv/config"}], ids=str)
+def test_only_a_copy_at_or_above_its_path_replaces_a_mount(others, name):
+    swarm, copies = deployed({"/pg/data": "data"}), filled("data", "other", "/srv/config")
+    (refusal,) = refusals(swarm, others, *copies, name=name)
+    assert "volume data" in refusal.text
+    assert not refusals(swarm, others, *copies, name=name, allow_empty_volumes=["data"])
+    assert not refusals(swarm, {"/pg": "other"}, *copies, name=name)
+
+
+def test_data_does_not_leave_one_of_its_two_paths():
+    both, rows = {"/pg/data": "data", "/backup": "data"}, copy("data", "w1")
+    swarm = deployed(both)
+    assert [refusal.place for refusal in refusals(swarm, {"/backup": "data"}, rows)] == ["data"]
+    assert not refusals(swarm, both, rows)
+    swarm.deploy({"db": mounts({"/backup": "data"})}, rows, allow_empty_volumes=["data"])
+    assert not refusals(swarm, {"/backup": "data"}, rows), "the file is unchanged"
+
+
+@pytest.mark.parametrize(("name", "is_refused"), [("nginx.conf", False), ("app.db", True)])
+def test_a_configuration_file_may_be_dropped(name, is_refused):
+    swarm = deployed({f"/etc/{name}": f"/srv/{name}"})
+    assert bool(refusals(swarm, {}, *filled(f"/srv/{name}"))) == is_refused

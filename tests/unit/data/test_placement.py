@@ -256,6 +256,7 @@ def test_a_renamed_service_does_not_lose_its_anonymous_volume() -> None:
     assert "the data of s_db is in volume s_db-1" in placed({"pg": anonymous("s_pg-1")}, data, before=before)[0]
     other_image = {"fork": anonymous("s_fork-1", image="other")}
     assert "the data of s_db is in volume s_db-1" in str(placed(other_image, data, before=before)), "it is left behind"
+    assert placed({"minio": anonymous("s_minio-1", image="minio", command=["server"])}, data, before=before) == {}
     cache = {"db": anonymous("s_db-{{.Task.Slot}}", labels={"shoal.disposable": "true"})}
     assert placed(other_image, data, before=cache) == {}
     assert placed({"web": mounting(image="other")}, data, before=before) == {}

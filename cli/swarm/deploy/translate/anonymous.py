@@ -7,7 +7,7 @@ import hashlib
 import json
 import posixpath
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -19,7 +19,7 @@ from api.rules.specparts import image_and_build, with_container
 from api.types.base import Api
 from api.types.container import ContainerBrief, MountPoint
 from api.types.labels import ANONYMOUS_LABEL, VOLUMES
-from api.types.mountsharing import holds_data, is_anonymous
+from api.types.mountsharing import holds_data, is_anonymous, repository_of
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
 from api.types.swarm_views import TaskView
 from cli.swarm.common.services import tasks_of
@@ -111,19 +111,32 @@ def _warn_about_compose_volumes(lookups: ImageLookups, spec: ServiceSpec, paths:
                     )
 
 
-def find_abandoned(lookups: ImageLookups, spec: ServiceSpec, leaving: Iterable[Deployed]) -> Iterator[str]:
+def find_abandoned(
+    lookups: ImageLookups, spec: ServiceSpec, leaving: Iterable[Deployed], allowed: Collection[str] = ()
+) -> Iterator[str]:
     """For a new service, after `name_volumes`: the risks if it is one of `leaving` under another name. The managers
-    know only named volumes, and not those that `docker stack deploy` or an earlier release has left to the task."""
+    know only named volumes, and not those that `docker stack deploy` or an earlier release has left to the task.
+
+    `allowed`: the volumes that the user gives up."""
     paths = {_normalize_path(mount.target) for mount in mounts_of(spec) if is_anonymous(mount)}
     for old in leaving if paths else ():
         if old.spec.mode.is_job or old.spec.mode.on_each_node or replicas_of(old.spec, old) > 1:
             continue  # each of their tasks has started empty
+        if not _may_be_renamed(old.spec, spec):
+            continue
         for path, name in sorted((_find_volumes_in_use(lookups, old) or {}).items()):
-            if path in paths and not disposable.covers_path(old.spec.labels, path):
+            if path in paths and name not in allowed and not disposable.covers_path(old.spec.labels, path):
                 yield (
                     f"would start with an empty {path}, where {old.spec.name} has the anonymous volume {name}. To keep "
                     f"the data, mount an external volume with that name at {path}"
                 )
+
+
+def _may_be_renamed(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Unrelated images also share a path such as /data."""
+    first, second = old.task_template.container_spec, new.task_template.container_spec
+    has_same_command = (first.command, first.args) == (second.command, second.args)
+    return has_same_command or repository_of(old.task_template) == repository_of(new.task_template)
 
 
 def prefetch_volumes_in_use(lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed]) -> None:

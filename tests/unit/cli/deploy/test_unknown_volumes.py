@@ -104,3 +104,6 @@ def test_a_rename_keeps_the_volume_of_the_old_task(monkeypatch, path, labels, co
     renamed = ServiceSpec(name="s_pg", task_template=TaskSpec(container_spec=ContainerSpec(mounts=[mount])))
     old = Deployed("id", 1, ServiceSpec(name="s_db", labels=labels))
     assert len(list(anonymous.find_abandoned(ImageLookups(Manager()), renamed, [old]))) == count
+    assert not list(anonymous.find_abandoned(ImageLookups(Manager()), renamed, [old], ["a" * 64]))
+    unrelated = TaskSpec(container_spec=ContainerSpec(image="minio", args=["server"], mounts=[mount]))
+    assert not list(anonymous.find_abandoned(ImageLookups(Manager()), ServiceSpec(task_template=unrelated), [old]))
