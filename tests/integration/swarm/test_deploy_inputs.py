@@ -41,12 +41,20 @@ def test_an_ignored_override_file_is_merged_only_on_the_manager_or_by_name(api, 
 
     shop.prefix = ELSEWHERE
     refusal = shop.deploy("shop", status=1)
-    keep, drop = (shlex.split(text.split(". ")[0]) for text in refusal.split("run shoal ")[1:])
-    shop.command(*keep)
+    keep, drop = (shlex.split(text.split(". ")[0]) for text in refusal.split(", add ")[1:])
+    shop.deploy("shop", *keep)
     assert is_merged(api)
-    shop.command(*drop)
+    shop.deploy("shop", *drop)
     shop.deploy("shop")
     assert not is_merged(api)
+
+    override = (shop.directory / OVERRIDE).read_text()
+    shop.write({OVERRIDE: "services: {}"})
+    shop.deploy("shop", *keep)
+    assert "runs with it" in shop.deploy("shop", status=1)
+    shop.deploy("shop", *drop)
+    assert f"{OVERRIDE} is left out" in shop.deploy("shop"), "a deployment that changes no spec records its files"
+    shop.write({OVERRIDE: override})
 
     shop.git("add", "-f", OVERRIDE)
     shop.deploy("shop")
@@ -84,4 +92,21 @@ def test_a_variable_that_a_stack_without_a_record_has_as_empty_stays_accepted(sh
     write_services(shop, db={"environment": db["environment"] | {"KEY": "${KEY}"}})
     assert shop.deploy("shop", status=1).strip().endswith("pass --allow-unset=KEY")
     write_services(shop, db=db)
+    shop.deploy("shop")
+
+
+def test_a_stack_without_a_record_keeps_its_empty_variables_through_a_partial_deployment_and_an_edit(shop):
+    write_services(shop, web={}, db={"environment": {"URL": "pg://u:${PASSWORD}@db"}})
+    shop.docker("stack", "deploy", "-c", str(shop.directory / "compose.yaml"), "--resolve-image=never", "shop")
+    shop.deploy("shop", "web")
+    write_services(shop, web={}, db={"environment": {"URL": "pg://u:${PASSWORD}@pg"}})
+    shop.deploy("shop")
+
+
+def test_a_deployment_that_changes_no_spec_remembers_the_flag(shop):
+    write_services(shop, db={"environment": {"MODE": "on"}})
+    shop.deploy("shop")
+    write_services(shop, db={"environment": {"MODE": "on${KEY}"}})
+    assert "(unchanged)" in shop.deploy("shop", "--allow-unset=KEY")
+    write_services(shop, db={"environment": {"KEY": "${KEY}"}})
     shop.deploy("shop")

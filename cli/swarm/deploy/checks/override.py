@@ -42,11 +42,11 @@ def choose_project(client: Client, options: FileOptions, *, is_on_manager: bool)
         return project
     live = _list_live_files(history)
     if stack and (not live or override in live) and services_of(client, stack):
-        without = shlex.join(["shoal", "deploy", *filter(None, [options.name]), "-f", os.path.relpath(base)])
+        without = f"-f {shlex.quote(os.path.relpath(base))}"
         merged = f"{without} -f {shlex.quote(os.path.relpath(project.directory / override))}"
         raise InvalidArgument(
             f"nothing was deployed: git ignores {override}, so it is merged only with -f, but {stack} "
-            f"{'runs' if live else 'may run'} with it. To keep its settings, run {merged}. To drop them, run {without}"
+            f"{'runs' if live else 'may run'} with it. To keep its settings, add {merged}. To drop them, add {without}"
         )
     output.note(f"{override} is left out, because git ignores it. To merge it, name both files with -f")
     return open_project([base])

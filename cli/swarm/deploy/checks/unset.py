@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import pairwise
 from typing import Final
 
 from api.types.swarm import ServiceSpec
@@ -40,8 +41,11 @@ def find_harmless(
         if name not in current:
             return False
         planned, running = _running_values(specs[name]), _running_values(current[name].spec)
-        uses = [what for what, value in _configured_values(entry).items() if text in (value or "")]
-        return all(planned.get(what) == running.get(what) for what in uses) and bool(uses or not has_record)
+        uses = {what: value for what, value in _configured_values(entry).items() if value and text in value}
+        return bool(uses or not has_record) and all(
+            planned.get(what) == running.get(what) or _is_empty_in(value, text, running.get(what))
+            for what, value in uses.items()
+        )
 
     for document in marked:
         entries = {service_name(stack.name, key): entry for key, entry in document["services"].items()}
@@ -52,6 +56,16 @@ def find_harmless(
             is_new_object = text in shared and (has_record or not current)
             if not is_new_object and all(is_live(text, name, entry) for name, entry in users):
                 yield variable
+
+
+def _is_empty_in(marked: str, text: str, running: str | None) -> bool:
+    """Whether the running value has nothing wherever the mark `text` is. As in `_find_in_value`, only the text next to
+    it counts. It needs some on both sides, because every value has a start and an end."""
+    parts = [_MARK.sub("", part) for part in marked.split(text)]
+    return all(
+        before and after and re.search(_left_context_pattern(before) + _right_context_pattern(after), running or "")
+        for before, after in pairwise(parts)
+    )
 
 
 def find_emptied(

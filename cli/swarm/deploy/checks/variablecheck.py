@@ -20,7 +20,7 @@ from cli.swarm.deploy.swarm import Deployed, Json
 class Checked(NamedTuple):
     variables: list[SetVariable]
     """This and the next are the records for the new revision."""
-    empty: list[str]
+    empty: list[str] | None
     notes: list[str]
 
 
@@ -73,7 +73,10 @@ def check_variables(
     empty = {name for name in project.list_unset() if name in used or name in allowed}
     empty |= {name for name, value in sources.values.items() if not value and name in used}
     empty |= {name for name in accepted or () if not sources.values.get(name)}
-    return Checked(variables.record(sources, last or [], selected), sorted(empty), comparison.notes)
+    # A first record would lack what the running services outside this deployment have as empty.
+    is_partial = accepted is None and not deployed.issuperset(current)
+    recorded = variables.record(sources, last or [], selected)
+    return Checked(recorded, None if is_partial else sorted(empty), comparison.notes)
 
 
 def _read_sources(project: Project, config: Json) -> Sources:
