@@ -6,13 +6,20 @@ the same path. The services' specs stay as they are, so that no revision or back
 
 from __future__ import annotations
 
+import hashlib
+import json
+from collections.abc import Collection, Iterable
+
 from msgspec.structs import replace
 
+from api.errors import Conflict
 from api.types.labels import NO_OUTBOUND, STACK_LABEL
+from api.types.levels import ISOLATION
 from api.types.mountsharing import holds_data, place_of
-from api.types.objects import Service, Task
+from api.types.objects import Node, Service, Task
+from api.types.site import SiteRestore
 from api.types.stacks import ONE_OFF_LABEL
-from api.types.swarm import Mount
+from api.types.swarm import Mount, ServiceSpec, TaskSpec
 from manager.store.view import View
 
 
@@ -29,8 +36,55 @@ def is_isolated(view: View, task: Task) -> bool:
     if restore is None or not restore.rehearsal:
         return False
     if ONE_OFF_LABEL in task.labels:
-        return task.labels.get(STACK_LABEL) in {service.spec.labels.get(STACK_LABEL) for service in list_isolated(view)}
-    return task.service_id in restore.isolated
+        services = [service for service in list_isolated(view) if not _is_on_trial(restore, service)]
+        return task.labels.get(STACK_LABEL) in {service.spec.labels.get(STACK_LABEL) for service in services}
+    return task.service_id in restore.isolated and restore.trials.get(task.service_id) != version_of(task.spec)
+
+
+def version_of(template: TaskSpec) -> str:
+    """Tells the user's settings from those of the site, to which a rollback returns. It has only what the managers
+    store as the client has planned it."""
+    container = template.container_spec
+    files = [secret.secret_name for secret in container.secrets] + [config.config_name for config in container.configs]
+    mounts = [(mount.source, mount.target) for mount in container.mounts]
+    settings = (container.command, container.args, sorted(container.env), sorted(files), sorted(mounts))
+    return hashlib.sha256(json.dumps([container.image.partition("@")[0], settings]).encode()).hexdigest()
+
+
+def _is_on_trial(restore: SiteRestore, service: Service) -> bool:
+    return restore.trials.get(service.id) == version_of(service.spec.task_template)
+
+
+def begin_trials(view: View, restore: SiteRestore, specs: Iterable[ServiceSpec]) -> SiteRestore:
+    """`specs`: what the user's file makes of the services that a deployment has selected."""
+    trials = {
+        service.id: version_of(spec.task_template)
+        for spec in specs
+        if (service := view.service_named(spec.name)) is not None and service.id in restore.isolated
+    }
+    return replace(restore, trials=restore.trials | trials)
+
+
+def end_trials(restore: SiteRestore, services: Collection[Service], *, has_succeeded: bool) -> SiteRestore:
+    """After a failure the services stay listed, so the next deployment or a take-over replaces their tasks."""
+    free = {service.id for service in services if has_succeeded and _is_on_trial(restore, service)}
+    ended = {service.id for service in services}
+    trials = {service_id: version for service_id, version in restore.trials.items() if service_id not in ended}
+    return replace(restore, isolated=[other for other in restore.isolated if other not in free], trials=trials)
+
+
+def check_rehearsal(view: View) -> None:
+    """Raises Conflict if the tasks of a restore without a take-over would not be isolated."""
+    begun = view.site_restore()
+    if begun is not None and not begun.rehearsal:
+        return
+    if begun is not None and begun.takes_over:
+        raise Conflict(
+            "this restore has begun with --take-over, so its tasks are not isolated. Repeat it with --take-over, or "
+            "rehearse in a new swarm"
+        )
+    if old := sorted(node.shown_name for node in view.all(Node) if node.description and not node.has_level(ISOLATION)):
+        raise Conflict(f"the release on {', '.join(old)} cannot isolate a rehearsal. Run shoal node upgrade first")
 
 
 def isolate_task(view: View, task: Task) -> Task:
@@ -38,7 +92,7 @@ def isolate_task(view: View, task: Task) -> Task:
     restore = view.site_restore()
     if restore is None or not is_isolated(view, task):
         return task
-    restored = {place for places in restore.restored.values() for place in places}
+    restored = {place for places in restore.restored.values() for place in places} | set(restore.own_directories)
 
     def protect(mount: Mount) -> Mount:
         path = place_of(mount)

@@ -26,6 +26,8 @@ FIREWALL_LEVEL = 11
 """Published ports obey the node's firewall, and the node says which of them are closed."""
 DEFAULT_BACKUPS = 11
 """Nodes keep the limits of a default backup, and managers keep its record."""
+ISOLATION = 11
+"""Nodes block the outbound traffic of a rehearsal's tasks."""
 
 
 class Need(NamedTuple):

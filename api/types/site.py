@@ -122,6 +122,13 @@ class SiteRestore(Record, frozen=True, kw_only=True):
     isolated: list[str] = []
     """The IDs of the services whose tasks get no outbound traffic and no writable path of their host, until they are
     deployed here or the swarm takes over."""
+    trials: dict[str, str] = {}
+    """By the ID of an isolated service, the version that a deployment without a result has brought. Its tasks are not
+    isolated (`manager.isolation.version_of`)."""
+    own_directories: list[str] = []
+    """Those that had no files when the restore began, and that it fills. Isolated tasks may write to them."""
+    takes_over: bool = False
+    """The restore has begun without isolation, because a take-over was to follow."""
 
 
 # --- the API ----------------------------------------------------------------------------------------------------------

@@ -12,6 +12,7 @@ from collections.abc import Collection, Sequence
 from api.errors import Conflict, InvalidArgument, ShoalError
 from api.types.objects import Service
 from api.types.site import (
+    RESTORE,
     NodeSuccessor,
     SiteBackup,
     SiteRestore,
@@ -26,7 +27,9 @@ from daemon.site import state
 from daemon.site.host import Host
 from daemon.site.repository import SiteRepository
 from daemon.site.volumes import SiteVolumes
+from manager import isolation
 from manager import operations as ops
+from manager.data.places import is_path
 from manager.manager import Manager
 from manager.site import contents, data, objects, outlook, snapshots, successors
 from manager.site.report import time_text
@@ -92,6 +95,8 @@ class Restore:
         begun, key = new.site_restore(), body.key.strip()
         if begun is not None and not begun.snapshot.startswith(body.snapshot[:8]):
             raise Conflict(f"this swarm was restored from snapshot {begun.snapshot}. Another one needs a new swarm")
+        if not body.takes_over:
+            isolation.check_rehearsal(new)
         repository = SiteRepository(source, host.cache)
         repository_id = await repository.find()
         if repository_id is None:
@@ -179,6 +184,10 @@ class Restore:
                 successors=self._successors.ids,
                 held=held,
                 isolated=[] if self._body.takes_over else held,
+                own_directories=[
+                    row.name for row in self._volumes.rows() if row.state == RESTORE and is_path(row.name)
+                ],
+                takes_over=self._body.takes_over,
             )
             operation = ops.BeginSiteRestore(
                 restore=restore,

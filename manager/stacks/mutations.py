@@ -16,9 +16,10 @@ from api.types.objects import Service
 from api.types.stacks import Result, StackLock, StackRevision
 from api.types.values import StackValues
 from base.clock import NS
-from manager import canary
+from manager import canary, isolation
 from manager import operations as ops
 from manager.controlapi import validate
+from manager.cron import runs
 from manager.data import records
 from manager.data.plan import admit
 from manager.spec import updatestatus
@@ -122,18 +123,35 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     new_records = _store_records(batch, admission, _find_undone_failures(operation, batch))
     batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
     _store_and_prune_revisions(batch, added)
-    _end_isolation(operation, batch)
+    _begin_trials(operation, data, batch)
     return number
 
 
-def _end_isolation(operation: ops.BeginRevision, batch: Batch) -> None:
+def _begin_trials(operation: ops.BeginRevision, data: DataRequest, batch: Batch) -> None:
     """In a rehearsal, only a file is the user's choice of settings for this copy. A rollback has those of the site."""
     restore = batch.view.site_restore()
     if restore is None or not operation.origin.files or operation.rollback_to or operation.origin.changed_values:
         return
-    deployed = {service.id for spec in operation.services if (service := batch.view.service_named(spec.name))}
-    if not deployed.isdisjoint(restore.isolated):
-        batch.put(replace(restore, isolated=[other for other in restore.isolated if other not in deployed]))
+    # An unchanged job is selected, but not updated.
+    selected = filter(None, (batch.view.service_named(service.spec.name) for service in data.services))
+    specs = [*(service.spec for service in selected if _has_only_runs(service)), *operation.services]
+    if (begun := isolation.begin_trials(batch.view, restore, specs)) != restore:
+        batch.put(begun)
+
+
+def _end_trials(revision: StackRevision, batch: Batch) -> None:
+    """Those of a client that has not waited go on, because the swarm may still roll its update back."""
+    restore = batch.view.site_restore()
+    if restore is None or (revision.result is Result.SUBMITTED and revision.failure is None):
+        return
+    present = history.services_of(batch.view, revision.stack)
+    services = [service for service in present if service.spec.name in revision.planned or _has_only_runs(service)]
+    if (ended := isolation.end_trials(restore, services, has_succeeded=revision.result is Result.SUCCEEDED)) != restore:
+        batch.put(ended)
+
+
+def _has_only_runs(service: Service) -> bool:
+    return service.spec.mode.is_job or runs.has_runs(service)
 
 
 def _require_current_client(values: StackValues | None, operation: ops.BeginRevision) -> DataRequest:
@@ -221,6 +239,7 @@ def _finish_revision(operation: ops.FinishRevision, batch: Batch) -> int:
         services = history.services_of(batch.view, operation.stack)
         if any(updatestatus.has_turned_back(service, revision.time) for service in services):
             revision = replace(revision, result=Result.FAILED)
+    _end_trials(revision, batch)
     if revision.result.is_good:
         revision = history.with_services(revision, history.present_specs(batch.view, operation.stack))
         unpromoted = history.waiting_canaries(batch.view, operation.stack)
@@ -253,8 +272,11 @@ def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRe
     if repeated.http_ports:
         kept = replace(kept, http_ports=repeated.http_ports)
     if repeated.warnings is not None:
-        kept = replace(kept, warnings=repeated.warnings)
-        kept = replace(kept, origin=replace(kept.origin, writable_copies=repeated.origin.writable_copies))
+        learned = repeated.origin
+        origin = replace(kept.origin, files=learned.files, empty_variables=learned.empty_variables)
+        kept = replace(
+            kept, warnings=repeated.warnings, origin=replace(origin, writable_copies=learned.writable_copies)
+        )
     # Release 0.9.0 has recorded no files. Uncommitted changes may have added what no file has.
     if not kept.origin.committed_files and kept.commit and not kept.commit.endswith("+"):
         kept = replace(kept, origin=replace(kept.origin, committed_files=repeated.origin.committed_files))

@@ -88,6 +88,8 @@ def take_over(client: Client, args: argparse.Namespace) -> str:
     replaces_other = report.rehearsal or report.replaced_by
     if replaces_other:
         steps = [_DECLARE, "write backups to the site's repositories, send alerts, and order certificates"]
+        if report.rehearsal:
+            steps.append("restart the services that are still isolated, to give them outbound traffic")
         if report.replaced_by:
             steps.append(f"keep this swarm's data, without what swarm {report.replaced_by} has written")
         confirm(steps, args)
@@ -128,7 +130,7 @@ def _plan_lines(plan: SiteRestoreView, args: argparse.Namespace, now: int) -> It
         yield from (f"{name} will not start: {reason}" for name, reason in sorted(plan.suspended.items()))
         for row in plan.data:
             if row.state == PRESENT and row.name.startswith("/"):
-                yield f"note: if {row.name} is on shared storage, this copy changes the site's own files"
+                yield f"note: {row.name} is read-only for this copy, unless this restore has filled it"
         yield "keep this swarm a rehearsal"
 
 

@@ -23,10 +23,15 @@ def open_project(found, directory, shared):
     app = base | {"command": ["sh", "-c", f"{SERVER} 80"], "extra_hosts": ["outside:host-gateway"]}
     services = {
         "web": app | {"ports": ["8091:80"]},
-        "worker": app | {"volumes": [f"{shared}:/shared"], "labels": {"shoal.disposable": "true"}},
+        "worker": app
+        | {"secrets": ["token"], "volumes": [f"{shared}:/shared"], "labels": {"shoal.disposable": "true"}},
+        "job": base | {"command": "true", "deploy": {"mode": "replicated-job"}},
         "agent": base | {"command": "sleep 1d", "network_mode": "host"},
     }
-    project.write({"compose.yaml": json.dumps({"services": services}), "backup.env": "RESTIC_PASSWORD=secret"})
+    document = {"services": services, "secrets": {"token": {"file": "token"}}}
+    project.write(
+        {"compose.yaml": json.dumps(document), "token": directory.name, "backup.env": "RESTIC_PASSWORD=secret"}
+    )
     return project
 
 
@@ -58,10 +63,17 @@ def test_tasks_are_isolated_until_they_are_deployed_or_the_copy_takes_over(tmp_p
         assert copy.shoald("run", "shop_worker", "--", "wget", "-qO-", "http://outside:8092").returncode == 1
         assert "cannot block outbound traffic" in copy.docker("service", "ps", "--no-trunc", "shop_agent")
 
+        copy.write({"broken.yaml": "services: {worker: {command: 'false'}}"})
+        copy.deploy("shop", "worker", "-f", "compose.yaml", "-f", "broken.yaml", "--atomic", status=1)
+        until(lambda: reaches("worker", "web"), what="the site's version")
+        assert not reaches("worker", "outside:8092")
+
         assert "give shop_worker outbound traffic" in copy.deploy("shop", "worker")
         assert reaches("worker", "outside:8092")
         assert works("worker", "touch", "/shared/file")
         assert not reaches("web", "outside:8092")
+        copy.deploy("shop", "job")
+        assert new.ok("GET", "/swarm/stacks/shop/revisions")["Isolated"] == ["shop_agent", "shop_web"]
 
         copy.command("site", "take-over", "--force", "--yes")
         until(lambda: reaches("web", "outside:8092") and works("agent", "true"), what="the end of the isolation")

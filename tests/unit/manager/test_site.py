@@ -23,7 +23,7 @@ from cli.swarm.site.backup import back_up
 from daemon.site import state
 from manager.cron import runs
 from manager.cron import schedule as cron
-from manager.isolation import isolate_task
+from manager.isolation import begin_trials, check_rehearsal, end_trials, is_isolated, isolate_task
 from manager.labels import disposable
 from manager.scheduler import restoring
 from manager.site import contents, data, objects, outlook, schedule, snapshots, successors
@@ -285,6 +285,30 @@ def test_a_rehearsal_writes_only_to_the_directories_that_it_has_restored():
     assert [mount.source for mount in container.mounts if mount.read_only] == ["/mnt/nfs"]
     for ended in (replace(restore, rehearsal=False), replace(restore, isolated=[])):
         assert isolate_task(view_of(ended), task) == task
+
+
+def test_a_directory_that_an_earlier_attempt_has_restored_is_writable():
+    service = named("db", mounts=[Mount(type="bind", source="/srv/data", target="/data")])
+    restore = SiteRestore(snapshot="s", isolated=["db"], own_directories=["/srv/data"])
+    assert not isolate_task(view_of(restore), make.task(service)).spec.container_spec.mounts[0].read_only
+
+
+def test_only_the_deployed_version_leaves_the_isolation_before_its_deployment_succeeds():
+    site, own = (named("web", mounts=[Mount(type="bind", source=path, target="/data")]) for path in ("/nfs", "/own"))
+    begun = begin_trials(view_of(site), SiteRestore(snapshot="s", isolated=["web"]), [own.spec])
+    assert [is_isolated(view_of(begun), make.task(service)) for service in (site, own)] == [True, False]
+    assert end_trials(begun, [own], has_succeeded=False) == SiteRestore(snapshot="s", isolated=["web"])
+    assert end_trials(begun, [site], has_succeeded=True).isolated == ["web"]
+    assert end_trials(begun, [own], has_succeeded=True) == SiteRestore(snapshot="s")
+
+
+def test_a_rehearsal_that_would_not_be_isolated_is_refused():
+    node, begun = make.node("a"), SiteRestore(snapshot="s", takes_over=True)
+    with pytest.raises(Conflict, match="has begun with --take-over"):
+        check_rehearsal(view_of(node, begun))
+    with pytest.raises(Conflict, match="host-a cannot isolate"):
+        check_rehearsal(view_of(replace(node, description=replace(node.description, level=10))))
+    check_rehearsal(view_of(node, replace(begun, takes_over=False)))
 
 
 def test_a_restore_repeats_no_finished_job_and_promotes_no_canary():
