@@ -22,6 +22,7 @@ from base.hostsocket import DOCKER
 
 GIB = 1 << 30
 _NODE_LABEL = "node.labels."
+_WAITS_FOR_LOCK = "if it waits for a lock of the old task, set deploy.update_config.order: stop-first"
 _REQUEST_FAILED = 'Get "http'
 """Begins the error of a request that got no response from a registry."""
 _MISSING_PROGRAM: Final = re.compile(r"executable file .*not found|: (command )?not found$", re.MULTILINE)
@@ -251,10 +252,12 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     (
         OLD_VERSION_GIVES,
         _make_fixed_hint(
-            "if it needs longer to warm up, set healthcheck.start_period. If it waits for a lock of the old task, set "
-            "deploy.update_config.order: stop-first. If the error is intended, deploy with --allow-broken-addresses"
+            "if it needs longer to warm up, set healthcheck.start_period. If the error is intended, or ends only once "
+            "the version has traffic, deploy with --allow-broken-addresses"
         ),
     ),
+    (f"gives 503 Service Unavailable, {OLD_VERSION_GIVES}", _make_fixed_hint(_WAITS_FOR_LOCK)),
+    (f"gives no response, {OLD_VERSION_GIVES}", _make_fixed_hint(_WAITS_FOR_LOCK)),
     ("No such image", _image_hint),
     ("no address here for", _make_fixed_hint("add a constraint for nodes with that address or interface")),
     (

@@ -66,10 +66,12 @@ def _exempts(view: View, service: Service, now: int) -> bool:
 
 
 def _stops_a_service(revision: StackRevision, earlier: StackRevision | None) -> bool:
-    """Whatever needs a service that is scaled to 0 is expected to fail."""
+    """Whatever calls a server that is scaled to 0 is expected to fail. Nothing calls a worker."""
     if earlier is None:
         return False
     running = {spec.name for spec in earlier.services if not _is_stopped(spec)}
+    if revision.pending is not None:
+        running.intersection_update(revision.pending.listening)
     return any(
         spec.name in running and spec.name in revision.planned for spec in filter(_is_stopped, revision.services)
     )

@@ -190,18 +190,17 @@ def _make_request(view: View, route: HttpLabels, backend: HttpBackend, host: str
     if route.policy.strip_prefix:
         prefixes = [prefix for prefix in route.policy.stripped or route.paths if path.startswith(prefix)]
         prefix = max(prefixes, key=len, default="").rstrip("/")
-    request = PageRequest(
+    # With several paths, the proxy may strip another prefix from each.
+    paths = [path] if route.policy.strip_prefix else list(route.paths)
+    claimed = {other for _, claim in routed_services(view) if host in claim.hosts for other in claim.paths}
+    return PageRequest(
         url=config_of(view).listeners.origin(host, tls=route.tls != httplabels.OFF) + path,
         prefix=prefix,
         port=backend.port,
         h2c=backend.h2c,
+        paths=paths,
+        other_paths=sorted(claimed.difference(paths)),
     )
-    if route.policy.controls_access:  # its redirects may lead to what no visitor may request
-        return request
-    # With several paths, the proxy may strip another prefix from each.
-    paths = [path] if route.policy.strip_prefix else list(route.paths)
-    claimed = {other for _, claim in routed_services(view) if host in claim.hosts for other in claim.paths}
-    return replace(request, paths=paths, other_paths=sorted(claimed.difference(paths)))
 
 
 def _is_changing(service: Service, tasks: Sequence[Task], now: int) -> bool:

@@ -415,6 +415,9 @@ class _Decision:
 
     def _record_addresses(self, tried: Sequence[Address]) -> None:
         state, pending = self._state, {}
+        if state.pending is None:
+            failing = [address for address in tried if not address.works and not address.is_off_on_purpose]
+            state.still_broken = [address for address in failing if address.name in self._terms.broken_before]
         for address in tried:
             if (state.pending is not None and address.name not in state.pending) or not self._is_judged(address):
                 continue
@@ -573,7 +576,12 @@ class _Decision:
         for name, seen in self._seen.services.items():
             if self._facts[name].is_replaced and len(seen.progress.excused) >= max(self._facts[name].replicas, 1):
                 reasons.append(Reason(Code.NEVER_RAN, {"service": name}, next(iter(seen.progress.excused.values()))))
-        return LiveButBroken(reasons, broken) if reasons else Succeed()
+        if reasons:
+            return LiveButBroken(reasons, broken)
+        unjudged = [address for address in self._state.still_broken if address.name not in self._state.passes]
+        return Succeed(
+            [address for address in unjudged if address.has_server_error and address.certificate is Certificate.PRESENT]
+        )
 
     # --- after a restoration ----------------------------------------------------------------------------------
 
@@ -594,9 +602,6 @@ class _Decision:
             state.reports_at = self._now + (pagestatus.ERROR_S if seen.has_restored else 0)
             state.deadline = max(state.deadline, state.reports_at)
             return Wait(tries_addresses=True) if terms.worked or terms.broken_before else self._report([])
-        if state.pending is None and seen.addresses is not None:
-            failing = [address for address in seen.addresses if not address.works and not address.is_off_on_purpose]
-            state.still_broken = [address for address in failing if address.name in terms.broken_before]
         if failure := self._find_broken_addresses():
             return failure
         broken = self._state.broken

@@ -70,7 +70,7 @@ class Terms(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def tries_addresses(self) -> bool:
-        return bool(self.worked or self.checked or self.unrepaired)
+        return bool(self.worked or self.broken_before or self.checked or self.unrepaired)
 
 
 class Stage(enum.Enum):
@@ -141,7 +141,7 @@ class DeploymentState(msgspec.Struct, kw_only=True):
     """No request is sent until then, to see whether `writers` stop."""
     writers: frozenset[str] = frozenset()
     still_broken: Sequence[Address] = ()
-    """Those of `Terms.broken_before` that still failed after a restoration."""
+    """Those of `Terms.broken_before` that still failed when all addresses were last tried."""
     reports_at: float = 0.0
     """Until then, a restored version may be starting."""
     returning: frozenset[str] = frozenset()
@@ -217,7 +217,8 @@ class Complete(msgspec.Struct, frozen=True):
 
 
 class Succeed(msgspec.Struct, frozen=True):
-    pass
+    still_broken: Sequence[Address] = ()
+    """Those of unchanged services that still give a 5xx."""
 
 
 class LiveButBroken(msgspec.Struct, frozen=True):

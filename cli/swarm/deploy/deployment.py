@@ -12,7 +12,7 @@ from api.client.client import Client, Unreachable
 from api.errors import Cancelled, ShoalError, Unavailable
 from api.rules import confirmedplan
 from api.rules.rollout.reasons import Line
-from api.rules.rollout.state import Fail, LiveButBroken, Report, Verdict
+from api.rules.rollout.state import Fail, LiveButBroken, Report, Succeed, Verdict
 from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.takeover import VerdictOptions
@@ -34,7 +34,7 @@ from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.plan.changes import remove_old_versions
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.planner import Planner
-from cli.swarm.deploy.plan.revert import is_migration
+from cli.swarm.deploy.progress import is_listening
 from cli.swarm.deploy.swarm import list_versions
 from cli.swarm.deploy.values.restore import restore_interrupted
 
@@ -69,7 +69,7 @@ class Deployment:
         wait_for_jobs(self._client, plan, options.timeout)
         before = history_of(self._client, self._name)
         unsettled = [] if self.planner.rollback_to else find_unsettled(before, plan.changed_specs())
-        scope = Scope(plan, list_earlier_specs(before, unsettled), unsettled)
+        scope = Scope(plan, list_earlier_specs(before, unsettled), unsettled, partial(is_listening, self._client))
         revision.http_ports = list_http_ports(before, plan.stack)
         prober = Prober(self._client, self._name, None if plan.stack.is_rollback else revision.http_ports)
         # The web UI's user has confirmed this plan.
@@ -183,6 +183,9 @@ class Deployment:
             return f"{self._name} is submitted; shoal status {self._name} shows its rollout"
         if self.planner.rollback_to:
             return f"{self._name} is {'back' if plan.lines else 'already'} at revision {self.planner.rollback_to}"
+        if isinstance(verdict, Succeed) and verdict.still_broken:
+            names = ", ".join(address.name for address in verdict.still_broken)
+            return f"{self._name} is deployed, but is still down at {names}, as before this deployment"
         return f"{self._name} is deployed"
 
     def explain_failure(self, driver: Driver, failure: Fail) -> list[Line]:
@@ -230,7 +233,8 @@ class Deployment:
         lines += self.restore_values(rollout.submitted)
         lines += restore_interrupted(self._client, self._lock, self._name, before)
         if verdict.broken:
-            jobs = sorted(name for name, spec in rollout.submitted.items() if is_migration(spec))
+            changed_jobs = {name for name, service in terms.services.items() if service.is_job and service.is_changed}
+            jobs = sorted(changed_jobs.difference(rollout.list_unsent()))
             lines += map(
                 Line, leftstate.describe_site(rollout.plan.stack, verdict, {**verdict.staying, **recovery.left}, jobs)
             )

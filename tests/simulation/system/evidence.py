@@ -81,6 +81,7 @@ async def a_password_hides_no_error_of_a_version_that_stops_first(user):
     output = await deploy(user, replace(web, setting=2, fails=visitors.WITH_500), status=1)
     assert f"{URL} (behind its access rule) worked before it" in output, output
     assert serving_settings(user.world, web) == {"1"}
+    await deploy(user, replace(web, setting=2, fails=visitors.BEHIND_LOGIN), status=1)
     await deploy(user, replace(web, setting=2, fails=visitors.WITH_404))
     await deploy(user, WEB)
 
@@ -120,6 +121,24 @@ async def a_first_deployment_that_was_late_is_checked_when_it_is_repeated(user):
     await user.world.sleep(60)
     assert LIVE_BUT_BROKEN in await deploy(user, web, status=1)
     await deploy(user, WEB)
+
+
+@case
+async def a_worker_that_is_scaled_to_0_ends_no_check(user):
+    for order in ("start-first", "stop-first"):
+        await start_with(user, replace(WEB, order=order), WORKER)
+        output = await deploy(user, replace(BROKEN, order=order), replace(WORKER, replicas=0), status=1)
+        assert ("it gets no traffic" in output) == (order == "start-first"), output
+        assert request(user.world) == 200
+
+
+@case
+async def the_last_line_names_an_outage_that_another_services_change_has_not_ended(user):
+    await start_with(user, WEB, WORKER)
+    await deploy(user, BROKEN, WORKER, options=[ALLOW])
+    output = await deploy(user, BROKEN, replace(WORKER, setting=2))
+    assert output.endswith(f"shop is deployed, but is still down at {URL}, as before this deployment\n"), output
+    assert (await deploy(user, WEB, WORKER)).endswith("shop is deployed\n")
 
 
 @case

@@ -195,7 +195,7 @@ async def a_503_a_hang_and_an_error_behind_a_redirect_reach_no_visitor(user):
     for fails in (visitors.WITH_503, visitors.BY_HANGING, visitors.BEHIND_LOGIN):
         output = await deploy_unnoticed(user, replace(WEB, setting=2, fails=fails), status=1)
         assert "healthcheck.start_period" in output, output
-        assert "order: stop-first" in output, output
+        assert ("order: stop-first" in output) == (fails != visitors.BEHIND_LOGIN), output
     await deploy(user, replace(WEB, setting=2, fails=visitors.WITH_LOGIN))
     await deploy(user, WEB)
 

@@ -55,11 +55,11 @@ def test_a_renamed_host_is_compared_with_the_name_that_it_replaces():
     assert (page.old.url, page.new.url) == ("https://shop.test/", "https://other.test/")
 
 
-def test_no_redirect_is_followed_to_another_route_or_behind_an_access_rule():
+def test_no_redirect_is_followed_to_another_route():
     route = ROUTE | {"route.debug.path": "/debug", "route.debug.port": "9229"}
     request = choose(route, route).pages[0].new
     assert (request.paths, request.other_paths) == (["/"], ["/debug/"])
-    assert choose(ROUTE, ROUTE | {"allow": "10.0.0.0/8"}).pages[0].new.paths == []
+    assert choose(ROUTE, ROUTE | {"allow": "10.0.0.0/8"}).pages[0].new.paths == ["/"]
 
 
 @pytest.mark.parametrize(

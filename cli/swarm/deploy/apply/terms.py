@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import msgspec
 
@@ -34,12 +34,19 @@ class Evidence(msgspec.Struct, kw_only=True):
 class Scope:
     """The changes that get a verdict together."""
 
-    def __init__(self, plan: Plan, earlier: Sequence[ServiceSpec] = (), unsettled: Sequence[RevisionView] = ()) -> None:
+    def __init__(
+        self,
+        plan: Plan,
+        earlier: Sequence[ServiceSpec] = (),
+        unsettled: Sequence[RevisionView] = (),
+        listens: Callable[[str], bool] = bool,
+    ) -> None:
         """
         Args:
             earlier: the specs to which the services may return. A new service has none.
             unsettled: as `interruptions.find_unsettled`. Their changes count as this deployment's own, and it compares
                 with the addresses from before them.
+            listens: whether a service has had a port open before the deployment.
         """
         self._plan, self._earlier = plan, earlier
         selected = {service.spec.name for service in plan.stack.services}
@@ -57,6 +64,8 @@ class Scope:
         self._removed = frozenset({*plan.removed_names, *gone})
         self._specs = {name: plan.current[name].spec for name in self._inherited}
         self._specs |= {service.spec.name: plan.spec(service) for service in plan.stack.services}
+        # The user expects whatever calls a server that is scaled to 0 to fail. Nothing calls a worker.
+        self._stops_server = any(map(listens, self._list_stopped()))
         # After a failure, only a service that has kept its new version lacks the evidence.
         self._unproven = {
             name
@@ -73,7 +82,7 @@ class Scope:
             name not in current or not is_periodic_or_job(current[name].spec) for name in self._removed
         )
         can_break = removes_server or any(map(self._is_suspect, self._specs.values()))
-        return bool(current) and can_break and not self._stops_service()
+        return bool(current) and can_break and not self._stops_server
 
     def complete(self, evidence: Evidence) -> None:
         """Adds the addresses from before the unsettled deployments."""
@@ -97,7 +106,7 @@ class Scope:
             # changing the password at its other end.
             judges_early=not plan.removed_last and not plan.stack.is_patch,
         )
-        if evidence is None or self._stops_service():
+        if evidence is None or self._stops_server:
             return terms
         renamed = self._find_renamed(evidence.worked)
         worked = evidence.worked | {new: evidence.worked[old] for new, old in renamed.items()}
@@ -124,14 +133,12 @@ class Scope:
                     }
         return renamed
 
-    def _stops_service(self) -> bool:
-        """Whether a service is scaled to 0. The user then expects whatever needs that service to fail."""
-        current = self._plan.current
-        return any(
-            replicas_of(current[name].spec, None) and not replicas_of(spec, current[name])
-            for name, spec in self._specs.items()
-            if name in current and not is_periodic_or_job(spec)
-        )
+    def _list_stopped(self) -> Iterator[str]:
+        for name, spec in self._specs.items():
+            before = self._plan.current.get(name)
+            was_running = before is not None and replicas_of(before.spec, None)
+            if was_running and not replicas_of(spec, before) and not is_periodic_or_job(spec):
+                yield name
 
     def _is_suspect(self, spec: ServiceSpec) -> bool:
         before = self._plan.current.get(spec.name)

@@ -100,7 +100,7 @@ class _Verdict:
         revision, rollout = state.revision, state.to_rollout(self._lock.confirm, self._options, names)
         evidence = Evidence(worked=revision.worked, statuses=revision.statuses)
         sent = replace(rollout.plan, changed=frozenset(state.extent.sent))
-        terms = Scope(sent, self._pending.restorable).list_terms(
+        terms = Scope(sent, self._pending.restorable, listens=lambda name: name in self._pending.listening).list_terms(
             self._options.timeout,
             None if self._options.allow_broken_addresses else evidence,
             is_atomic=self._pending.options.atomic,
