@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from tests.simulation.system import disasters, verdicts, visitors
 from tests.simulation.system.cases import play_case
-from tests.simulation.system.degraded import start_with
+from tests.simulation.system.degraded import deploy, start_with
 from tests.simulation.system.project import STACK
 from tests.simulation.system.takeovers import after_updates
 from tests.simulation.system.user import CALM_S
@@ -68,8 +68,8 @@ async def all_hosts_are_lost(user):
 
 async def errors_after_a_new_value_count_from_the_end_of_the_watch(user):
     """A deployment of this version would fail, because its errors count from its start."""
-    web = replace(verdicts.WEB_WITH_DATA, fails=visitors.FOR_45_S)
-    await start_with(user, web)
+    await start_with(user, verdicts.WEB_WITH_DATA)
+    await deploy(user, replace(verdicts.WEB_WITH_DATA, fails=visitors.FOR_45_S), options=[verdicts.ALLOW])
     async with storing_values(user):
         await user.world.sleep(60)
         command = await user.world.shoal("env", "set", "API_KEY=second", "UNUSED=1", f"--stack={STACK}")
