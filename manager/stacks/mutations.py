@@ -267,8 +267,9 @@ def _without_result(revision: StackRevision, operation: ops.FinishRevision, lock
 
 def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRevision:
     """Returns the kept revision with what a deployment that has changed nothing has learned about the file."""
-    if kept.failure is not None and repeated.result is Result.SUCCEEDED and not repeated.rollback_to:
-        kept = replace(kept, result=repeated.result, failure=None, addresses=repeated.addresses)  # it works now
+    is_repaired = kept.failure is not None and repeated.result is Result.SUCCEEDED and not repeated.rollback_to
+    if is_repaired or (repeated.failure is not None and kept.result is not Result.FOUND):  # or live but broken
+        kept = replace(kept, result=repeated.result, failure=repeated.failure, addresses=repeated.addresses)
     if repeated.http_ports:
         kept = replace(kept, http_ports=repeated.http_ports)
     if repeated.warnings is not None:

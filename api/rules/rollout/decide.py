@@ -168,6 +168,11 @@ class _Decision:
     ) -> Fail:
         """The one exit of every failure. `spared`: the services that must not be stopped now."""
         state = self._state
+        if self._terms.is_atomic and state.stage is not Stage.RECHECK:
+            # It restores all services, and one without a health check is live while it may still upgrade its files.
+            live = [name for name in self._list_in_phase(Phase.READY, Phase.DONE) if not self._has_crashed(name)]
+            upgrading = [name for name in live if self._facts[name].may_upgrade_files and self._is_changing_data(name)]
+            spared = {*spared, *upgrading}
         if state.stage is not Stage.RECHECK:
             has_timed_out = is_late or (state.stage is Stage.ADDRESSES and self._now > state.deadline)
             state.deadline = self._now + (0 if has_timed_out else self._terms.timeout_s)
@@ -565,10 +570,11 @@ class _Decision:
             pending = {}
         if pending is None or len(broken) < len(pending) or any(map(self._is_compared, broken)):
             return self._wait_for_addresses()
-        if not all(map(self._is_overdue, broken)):
+        # Only a response of this moment shows that an address is still broken.
+        if broken and (self._seen.addresses is None or not all(map(self._is_overdue, broken))):
             return self._wait_for_addresses()
         if self._counts_crashes() and not self._seen.has_read_all:
-            return Wait(reads_all=True)
+            return Wait(reads_all=True, tries_addresses=bool(broken))
         reasons = [
             Reason(Code.GIVES_ERROR, {"address": address.name, "state": address.state, "service": address.service})
             for address in broken

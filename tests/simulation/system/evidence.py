@@ -153,6 +153,8 @@ async def the_leader_reports_a_first_deployment_that_is_live_but_broken(user):
     assert revision["Failure"]["Reason"][0] == LIVE_BUT_BROKEN, revision
     await user.world.sleep(60)
     assert any(f"{URL} gives 500" in message.text for message in user.world.receivers.hook.messages)
+    await abandon(user, BROKEN, accident=kill_after_the_creation)  # it only repeats the check
+    assert (await await_leader(user.world))["Result"] == "submitted"
     await deploy(user, WEB)
 
 

@@ -303,6 +303,15 @@ ROWS = {
         (100, 107),
         until(100, 500),
     ),
+    "--atomic does not stop an upgrade of files, but a service that only writes": Row(
+        {
+            "web": Program(fails_at=3),
+            "db": Program(DATABASE, writes_until=100),
+            "app": Program(WITH_DATA, writes_until=100),
+        },
+        {"is_atomic": True},
+        [("Fail", Code.SERVICE_FAILED, Code.LEFT_RUNNING), WORKS],
+    ),
     "a backend that has written at its start returns once it is quiet": Row(
         WEB | {"php": Program(WITH_DATA, writes_until=60)},
         WORKED,
@@ -328,6 +337,13 @@ ROWS = {
         SUCCEEDS,
         (180, 182),
         until(180, 502),
+    ),
+    "its errors may end before its writes do": Row(
+        {"web": Program(replace(NEW, has_data=True), writes_until=70)},
+        {"checked": frozenset({"web"})},
+        SUCCEEDS,
+        (70, 78),
+        until(40, 500),
     ),
     "its first page may be a 404": Row({"web": Program(NEW)}, {"checked": frozenset({"web"})}, SUCCEEDS, status=404),
     "its certificate may still be ordered": Row(

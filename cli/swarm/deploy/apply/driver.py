@@ -40,10 +40,15 @@ class Driver:
                 self.rollout.complete()
                 return Succeed()
         except ShoalError as error:
-            return self.run(self.observe_error(error))
+            return self.run(self._observe_error(error))
         return self.run()
 
-    def observe_error(self, error: ShoalError) -> Observations:
+    def fail(self, error: ShoalError) -> Verdict:
+        """For a rollout that another client has begun. The restoration has to know how far each service is."""
+        self._act(Wait())
+        return self.run(self._observe_error(error))
+
+    def _observe_error(self, error: ShoalError) -> Observations:
         if isinstance(error, Unreachable | Cancelled) or self.state.stage is Stage.RECHECK:
             raise error
         self.error = error
@@ -69,7 +74,7 @@ class Driver:
         try:
             seen = self._observe(step)
         except ShoalError as error:
-            seen = self.observe_error(error)
+            seen = self._observe_error(error)
         return replace(seen, services=self.rollout.seen, is_all_sent=not self.rollout.waiting)
 
     def _observe(self, step: Wait | Complete) -> Observations:

@@ -11,7 +11,7 @@ from api.client.client import Client
 from api.errors import Conflict
 from api.rules.rollout.excuses import take_baseline
 from api.types.progress import ProgressRequest
-from api.types.stacks import StackHistory
+from api.types.stacks import RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import ServiceView
 from api.types.takeover import Takeover
@@ -131,6 +131,11 @@ class AbandonedDeployment:
             for spec in earlier
             if spec.name in self._present and has_same_tasks(spec, self._present[spec.name])
         }
+
+    def list_repeated(self) -> list[RevisionView]:
+        """Returns the deployment before this one, if that is live but broken and this one only checks it again."""
+        earlier = [] if self._order.pending.changed else self._history.revisions[-2:-1]
+        return [revision for revision in earlier if revision.is_live_but_broken]
 
     def list_updating(self) -> set[str]:
         return {name for name in self._present if self._services[name].update_state == "updating"}

@@ -100,7 +100,9 @@ class _Verdict:
         revision, rollout = state.revision, state.to_rollout(self._lock.confirm, self._options, names)
         evidence = Evidence(worked=revision.worked, statuses=revision.statuses)
         sent = replace(rollout.plan, changed=frozenset(state.extent.sent))
-        terms = Scope(sent, self._pending.restorable, listens=lambda name: name in self._pending.listening).list_terms(
+        terms = Scope(
+            sent, self._pending.restorable, state.list_repeated(), listens=lambda name: name in self._pending.listening
+        ).list_terms(
             self._options.timeout,
             None if self._options.allow_broken_addresses else evidence,
             is_atomic=self._pending.options.atomic,
@@ -117,7 +119,7 @@ class _Verdict:
                 line = Line(
                     f"it was interrupted: it has removed {removed}, and has not deployed {', '.join(successors)}"
                 )
-                return driver.run(driver.observe_error(Explained([line])))
+                return driver.fail(Explained([line]))
         verdict = driver.run()
         if isinstance(driver.error, Unavailable):
             raise driver.error
