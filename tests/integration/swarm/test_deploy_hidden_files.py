@@ -39,3 +39,21 @@ def test_changed_files_below_a_volume_of_the_image_need_confirmation(project):
     project.replace("Dockerfile", "VOLUME /www\n", "")
     project.deploy("hidden", re.search(r"--allow-empty-volumes=[\w-]+", refusal)[0])
     assert served(project) == "second"
+
+
+def test_removing_the_volume_from_the_file_takes_the_new_files_of_an_unchanged_build(project):
+    file = FILE.replace("init: true", "volumes: [/www], init: true")
+    dockerfile = DOCKERFILE.replace("VOLUME /www\n", "")
+    project.write({"compose.yaml": file, "Dockerfile": dockerfile, "version": "1", "page": "first"})
+    project.deploy("hidden")
+    project.write({"page": "second"})
+    refusal = project.deploy("hidden", status=1)
+    assert "this deployment keeps the old files. To confirm that" in refusal
+    project.deploy("hidden", "--yes")
+    assert served(project) == "first"
+
+    project.write({"compose.yaml": FILE})
+    assert "that path would have no mount" in project.deploy("hidden", status=1)
+    project.deploy("hidden", re.search(r"--allow-empty-volumes=[\w-]+", refusal)[0])
+    assert served(project) == "second"
+    assert "(unchanged)" in project.deploy("hidden"), "the volume of the image stays"

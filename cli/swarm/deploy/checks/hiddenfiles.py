@@ -33,7 +33,7 @@ def describe_hidden_files(lookups: ImageLookups, before: ServiceSpec, spec: Serv
                 f"The new image of {spec.name} {has} other files in {mount.target}, but its volume {name} keeps the "
                 "old ones. To take the new files, put them at another path, or remove that volume from the Compose "
                 f"file and its VOLUME from the Dockerfile, and pass --allow-empty-volumes={name}. To keep the old "
-                f"ones, mount {name} as an external volume."
+                f"ones, mount {name} as an external volume. Without an edit, this deployment keeps the old files."
             )
 
 

@@ -23,7 +23,7 @@ from api.types.mountsharing import holds_data, is_anonymous, repository_of
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
 from api.types.swarm_views import TaskView
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.model import STACK, Stack, StackService, mounts_of, service_name
+from cli.swarm.deploy.model import IMAGE_ID, STACK, Stack, StackService, mounts_of, pinned_image, service_name
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 from cli.swarm.deploy.translate import images
 from cli.swarm.deploy.translate.lookups import ImageLookups
@@ -58,7 +58,9 @@ def name_volumes(
     in_use = _find_volumes_in_use(lookups, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
-    if current is None or _may_differ(current.spec, spec):
+    # Only the image says whether a volume that the file lacks is its `VOLUME`, or was removed from the file.
+    is_undeclared = not named.keys() <= declared.keys()
+    if current is None or _may_differ(current.spec, spec) or (is_undeclared and _is_local_build(lookups, spec)):
         try:
             paths = set(map(_normalize_path, lookups.fetch_instructions(spec).volumes))
         except ShoalError as error:
@@ -195,6 +197,12 @@ def _may_differ(before: ServiceSpec, spec: ServiceSpec) -> bool:
     targets = {mount.target for mount in mounts_of(spec)}
     unmounted = any(mount.target not in targets and not is_anonymous(mount) for mount in mounts_of(before))
     return unmounted or image_and_build(before) != image_and_build(spec)
+
+
+def _is_local_build(lookups: ImageLookups, spec: ServiceSpec) -> bool:
+    """Whether the image is a build that can be read without a registry."""
+    is_build = IMAGE_ID in spec.task_template.container_spec.labels
+    return is_build and lookups.find_local_image(pinned_image(spec)) is not None
 
 
 def _make_volume_name(service: str, path: str) -> str:
