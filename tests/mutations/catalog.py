@@ -146,7 +146,7 @@ MUTATIONS = (
     Mutation(
         name="mount-with-files-is-dropped",
         file="manager/data/plan/paths.py",
-        old="            _refuse_unmounted(plan, service, earlier, gained)",
+        old="            _refuse_unmounted(plan, service, earlier, heirs)",
         new="            pass",
         loses="all that a database writes into its container after it has started empty",
         test="tests/unit/data/test_paths.py::test_a_mount_with_files_is_not_dropped[alone]",

@@ -307,8 +307,13 @@ def _belongs_to_another_service(plan: Plan, service: Planned, mount: RecordedMou
 def _check_dropped(
     plan: Plan, service: Planned, dropped: Sequence[RecordedMount], gained: Sequence[RecordedMount]
 ) -> None:
+    dropped = [mount for mount in dropped if copies.may_have_data(plan, name_for_slot(mount.place, 1))]
     if not dropped:
         return
+    # A mount at an unrelated path stands for dropped data only if it can stand for no other. Otherwise a copy would
+    # mix the files of two mounts, and its name would give up data that the user has not meant.
+    others = MountIndex(mount for mount in _find_unmounted(plan, service) if mount not in dropped)
+    heirs = [mount for mount in gained if len(dropped) == 1 and others.find_overlapping(mount.target) is None]
     nestings = {nesting.inner.target: nesting for nesting in _find_dropped_nestings(plan, service)}
     empty = next((mount for mount in gained if not plan.has_data(name_for_slot(mount.place, 1))), None)
     foreign = next((mount for mount in gained if _belongs_to_another_service(plan, service, mount)), None)
@@ -323,11 +328,10 @@ def _check_dropped(
     for earlier in dropped:
         old = name_for_slot(earlier.place, 1)
         nesting = nestings.get(earlier.target)
-        if not copies.may_have_data(plan, old):
-            continue
         text = f"its data at {earlier.target} is in {describe_place(old)}"
         remedy = _advice_to_choose(plan, service) or copies.advise_keeping_mount(plan, earlier)
-        substitute = empty or added.find_overlapping(earlier.target) or (foreign if plan.is_given_up(earlier) else None)
+        overlapping = added.find_overlapping(earlier.target)
+        substitute = overlapping or empty or (foreign if plan.is_given_up(earlier) else None)
         if nesting is not None and not plan.has_data(nesting.subdirectory):
             outer = describe_place(name_for_slot(nesting.outer.place, 1))
             text += f", but it would get an empty directory of {outer}. {remedy}"
@@ -337,11 +341,14 @@ def _check_dropped(
             new = name_for_slot(substitute.place, 1)
             why = "is the data of another service" if plan.has_data(new) else copies.describe_emptiness(plan, old)
             text += f", but it would mount {describe_place(new)} at {substitute.target} instead, which {why}"
-            _refuse_replacement(plan, service, f"{text}. {remedy}", earlier, substitute)
+            if overlapping is not None or substitute in heirs:
+                _refuse_replacement(plan, service, f"{text}. {remedy}", earlier, substitute)
+            else:
+                plan.refuse_unless_allowed([service], f"{text}. {remedy}", places=[old])
         elif is_new or not plan.is_given_up(earlier):
             continue
         elif not (nesting or _covers(new_mounts, earlier.target) or _is_configuration(earlier) or is_rollback):
-            _refuse_unmounted(plan, service, earlier, gained)
+            _refuse_unmounted(plan, service, earlier, heirs)
         elif plan.has_data(old):
             plan.warn(service, f"no longer writes to {describe_place(old)}, which keeps the data of {earlier.target}")
 
@@ -377,12 +384,12 @@ def _check_second_paths(plan: Plan, service: Planned) -> None:
             _refuse_unmounted(plan, service, earlier, ())
 
 
-def _refuse_unmounted(plan: Plan, service: Planned, earlier: RecordedMount, gained: Sequence[RecordedMount]) -> None:
+def _refuse_unmounted(plan: Plan, service: Planned, earlier: RecordedMount, heirs: Sequence[RecordedMount]) -> None:
     """The program would start empty, and write into its container, which the next task does not get."""
     old = name_for_slot(earlier.place, 1)
     doubt = ", whose node did not respond" if copies.silent_nodes(plan, old) else ""
     text = f"its data at {earlier.target} is in {describe_place(old)}{doubt}, but that path would have no mount"
     text += f". {copies.advise_keeping_mount(plan, earlier)}"
     remedy = f"If it is only a cache, first deploy with {earlier.target} in the label {DISPOSABLE}"
-    places = [old, *(name_for_slot(mount.place, 1) for mount in gained)]
+    places = [old, *(name_for_slot(mount.place, 1) for mount in heirs)]
     plan.refuse_unless_allowed([service], text, remedy, places=places)

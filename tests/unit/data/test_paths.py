@@ -101,6 +101,24 @@ def test_a_change_of_volume_and_path_beside_a_second_mount_needs_consent_in_both
     assert dataplan.format_advice([refusal]).endswith("To return to the older data, pass --return-to-data=data")
 
 
+def test_a_dropped_mount_is_not_copied_into_the_successor_of_another():
+    swarm = deployed({"/pg/data": "data", "/cache": "cache"})
+    found = refusals(swarm, {"/pg": "data2"}, *filled("data", "cache"))
+    steps = [step for refusal in found if refusal.copy for step in refusal.copy.steps]
+    assert [(step.source, step.destination, step.destination_path) for step in steps] == [("data", "data2", "data")]
+    assert [refusal.place for refusal in found] == ["data2", "cache"]
+
+
+@pytest.mark.parametrize("target", ["/pg", "/pg/data", "/other"])
+@pytest.mark.parametrize("copied", [[], ["data2", "data2/data"]])
+def test_the_name_of_a_new_volume_does_not_give_up_the_data_of_another_mount(target, copied):
+    swarm = deployed({"/pg/data": "data", "/cache": "cache"})
+    copies = filled("data", "cache", *copied)
+    found = refusals(swarm, {target: "data2"}, *copies, allow_empty_volumes=["data2"])
+    assert "cache" in [refusal.place for refusal in found]
+    assert not refusals(swarm, {target: "data2"}, *copies, allow_empty_volumes=["data2", "data", "cache"])
+
+
 def test_a_new_mount_does_not_hide_files_of_the_volume_around_it():
     swarm = deployed({"/pg": "data"})
     nested = {"/pg": "data", "/pg/17/main": "main"}
