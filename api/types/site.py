@@ -22,8 +22,9 @@ CHECK_HINT: Final = (
 )
 """restic does not store again what it believes to have, so later backups to a damaged repository share the damage."""
 DATA_HINT: Final = (
-    "shoal site backup tries again now. For data that needs a longer freeze or more space, set the label shoal.backup; "
-    "for data that may be lost, shoal.disposable"
+    "if a node lacks disk space, free some there. shoal site backup tries again now, and shoal volume backup SERVICE "
+    "for a service with the label shoal.backup. Set that label for data that needs a longer freeze, and "
+    "shoal.disposable for data that may be lost"
 )
 SET_UP_HINT: Final = "set it up with shoal site set"
 RESTORE: Final = "restore"
@@ -175,7 +176,7 @@ class SiteReport(Api, kw_only=True):
     pending_data: list[str] = []
     """The replicas whose default backup is under way, or waits for its turn."""
     data_error: str = ""
-    """Which default backups have failed or are overdue, and why."""
+    """Which default backups have failed or are overdue, and which others have failed without any snapshot, and why."""
     removed_services: dict[str, int] = {}
     """By name, the number of default snapshots that each removed service has left."""
     directories: list[str] = []

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from api.rules.logins import without_logins
+from api.types.labels import BACKUP
 from api.types.overview import Problem
 from api.types.site import CHECK_HINT, DATA_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
 from base.clock import rfc3339nano
@@ -39,12 +40,24 @@ def report(view: View, now: int = 0) -> SiteReport:
         result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
         result.pending, result.waiting = backup.requested > backup.served, backup.waiting
         result.pending_data = defaultbackups.list_pending(view, backup)
-        result.data_error = _describe_failures(defaultbackups.find_failures(view, now))
+        result.data_error = _describe_failures(defaultbackups.find_failures(view, now) | _find_failed_labels(view))
         removed = sorted(backup.removed_services.items())
         result.removed_services = {name: count for name, count in removed if view.service_named(name) is None}
         result.error, result.check_error = backup.error, backup.check_error
         result.missing_builds, result.replaced_by = backup.missing_builds, backup.replaced_by
     return result
+
+
+def _find_failed_labels(view: View) -> dict[str, str]:
+    """By slot, why a service with the label has no snapshot at all. A new attempt under way may still make one."""
+    return {
+        f"{service.spec.name}.{number}": status.error
+        for service in contents.lasting_services(view)
+        if BACKUP in service.spec.labels
+        for number, slot in sorted(service.slots.items())
+        if (status := slot.backup) is not None and not slot.removed_at
+        if status.error and not status.snapshot and not status.run_id
+    }
 
 
 def _describe_failures(failures: Mapping[str, str]) -> str:

@@ -84,6 +84,8 @@ def _check_backups(view: View, service: Service, now: int) -> Iterator[Finding]:
         status, hint = slot.backup, f"check the repository {location}; shoal volume backup {name} tries again now"
         if status is None or slot.removed_at:
             continue
+        if "not enough disk space" in status.error:
+            hint = f"free disk space on that node; shoal volume backup {name} then tries again"
         last = (
             f"the last backup is {format_duration(max(now - status.taken_at, 0))} old"
             if status.taken_at

@@ -95,6 +95,7 @@ async def data_without_space_is_one_fault_and_fails_the_command(user):
     assert failed.status == 1
     assert "shop_queue.1" in failed.output
     assert "not enough disk space" in failed.output
+    assert "free some there" in failed.output
     await world.sleep(20)
     (fault,) = (problem for problem in await world.inspect("/swarm/troubles") if "backup" in str(problem))
     assert "shop_store.1" in str(fault)

@@ -310,3 +310,12 @@ def test_a_new_disposable_label_takes_backups_away():
     assert lost({"shoal.disposable": "/data"}, {"shoal.disposable": "true"}) == ["/uploads of db"]
     assert lost({}, {"shoal.disposable": "/data"}) == ["/data of db"]
     assert lost(OWN, OWN | {"shoal.disposable": "true"}) == lost({}, {}) == []
+
+
+def test_a_label_that_has_failed_without_any_snapshot_fails_the_sites_backup():
+    def error(**status):
+        service = deployed(labels={"shoal.backup": "@daily"}, status=replace(WAITING, **status))
+        return report(view_of(SITE, node(), service), NIGHT).data_error
+
+    assert error(error="no space") == "db.1: no space"
+    assert error() == error(error="no space", snapshot="s") == ""
