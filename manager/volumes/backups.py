@@ -86,9 +86,9 @@ def last_repository_of(view: View, service: Service) -> Repository:
     `repository_of`."""
     site = view.site_backup()
     if site is not None and backuppolicy.has_default(service):
-        statuses = [service.slots[number].backup for number in defaultbackups.select_slots(view, service)]
-        found = {status.repository_id if status.snapshot else "" for status in statuses if status is not None}
-        if found == {site.settings.repository_id}:
+        # One is enough: a slot without a snapshot must not send the others to much older ones.
+        statuses = (slot.backup for slot in service.slots.values() if slot.backup is not None)
+        if any(status.snapshot and status.repository_id == site.settings.repository_id for status in statuses):
             return repository_of(view, service)
     return repository_of(view, with_last_label(view, service))
 

@@ -319,3 +319,10 @@ def test_a_label_that_has_failed_without_any_snapshot_fails_the_sites_backup():
 
     assert error(error="no space") == "db.1: no space"
     assert error() == error(error="no space", snapshot="s") == ""
+
+
+def test_one_snapshot_in_the_sites_repository_outranks_a_dropped_label():
+    status = BackupStatus(snapshot="s", repository_id=SETTINGS.repository_id)
+    slots = {1: SlotStatus(home="a", backup=status), 2: SlotStatus(home="b", backup=WAITING)}
+    service = replace(deployed(), slots=slots, previous_spec=deployed(labels=OWN).spec)
+    assert backups.last_repository_of(view_of(SITE, service), service).location == SETTINGS.location
