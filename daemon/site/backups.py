@@ -195,6 +195,8 @@ class SiteBackups:
                 share = schedule.share_to_check(backup, await repository.count_packs())
                 result = result._replace(shares=share[1])
                 await repository.check(share)
+            if backup.damaged:
+                await self._list_and_drop_lost(repository, backup, is_repaired=True)
         except (ShoalError, OSError) as error:
             return result._replace(checked=True, check_error=_format_error(error), damaged=isinstance(error, Damaged))
         try:
@@ -204,14 +206,16 @@ class SiteBackups:
             return result._replace(checked=True, retention_error=_format_error(error))
         return result._replace(checked=True)
 
-    async def _list_and_drop_lost(self, repository: SiteRepository, backup: SiteBackup) -> list[Snapshot]:
+    async def _list_and_drop_lost(
+        self, repository: SiteRepository, backup: SiteBackup, *, is_repaired: bool = False
+    ) -> list[Snapshot]:
         """Return the snapshots of volumes. One that was removed, or is in the site's last repository, must not count
-        as a volume's backup."""
+        as a volume's backup. After a repair, neither must one that is marked as damaged."""
         # Before the listing, which may lack a snapshot that is recorded later.
         recorded = {service.id: snapshots_in_site(service) for service in self._store.view().all(Service)}
         listed = await repository.snapshots()
-        present = {snapshot.id[:8] for snapshot in listed}
-        if any(snapshot.damaged for snapshot in listed):
+        present = {snapshot.id[:8] for snapshot in listed if not (is_repaired and snapshot.damaged)}
+        if not is_repaired and any(snapshot.damaged for snapshot in listed):
             # They are not lost, and a backup at once would reuse the same files.
             present |= await repository.list_first_ids()
 

@@ -117,7 +117,8 @@ def with_request(view: View, service: Service, number: int, status: BackupStatus
     contents, present = contents_of(view, service, number), origins.origins_of_slot(view, service, number)
     names = {*contents.volumes, *contents.binds} - set(status.left_out)
     has_all = all(origins.has_data(status.volumes, status.origins, name, present.get(name, "")) for name in names)
-    is_recent = status.taken_at > site.requested_at - RECENT_NS
+    # While the repository is damaged, the last snapshot may be one that no restore takes.
+    is_recent = status.taken_at > site.requested_at - RECENT_NS and not site.damaged
     if status.snapshot and not status.error and has_all and is_recent:
         return after
     return replace(after, started_at=0, freeze_timed_out=False)

@@ -686,3 +686,5 @@ async def test_damage_marks_states_and_makes_no_backup_of_a_volume_due(sites, lo
     backups = SiteBackups(site.swarm.first.manager.store, site.host(site.swarm.first), asyncio.Event())
     await backups._list_and_drop_lost(repository, site.store.view().site_backup())
     assert site.service("web").slots[1].backup.snapshot == made
+    await backups._list_and_drop_lost(repository, site.store.view().site_backup(), is_repaired=True)
+    assert site.service("web").slots[1].backup.snapshot != made

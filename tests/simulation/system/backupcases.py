@@ -113,10 +113,10 @@ async def after_damage_backups_are_made_but_fail_until_a_check_passes(user):
     world.repository.is_damaged = True
     await _succeeds(world, "volume", "backup", DATABASE.full_name)
     assert (await world.shoal("site", "backup", "--check")).status == 1
-    for words in (("volume", "backup", DATABASE.full_name), ("site", "backup")):
+    for words, made in ((("volume", "backup", DATABASE.full_name), 1), (("site", "backup"), 2)):
         count = len(world.repository.snapshots)
         failed = await world.shoal(*words)
-        assert (failed.status, len(world.repository.snapshots)) == (1, count + 1), failed.output
+        assert (failed.status, len(world.repository.snapshots)) == (1, count + made), failed.output
         assert "shoal site set --repository NEW" in failed.output
     world.repository.is_damaged = False
     await _succeeds(world, "site", "backup", "--check")

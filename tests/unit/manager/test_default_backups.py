@@ -326,3 +326,10 @@ def test_one_snapshot_in_the_sites_repository_outranks_a_dropped_label():
     slots = {1: SlotStatus(home="a", backup=status), 2: SlotStatus(home="b", backup=WAITING)}
     service = replace(deployed(), slots=slots, previous_spec=deployed(labels=OWN).spec)
     assert backups.last_repository_of(view_of(SITE, service), service).location == SETTINGS.location
+
+
+@pytest.mark.parametrize("damaged", [False, True])
+def test_no_snapshot_is_recent_while_the_site_is_damaged(damaged):
+    status = BackupStatus(started_at=NIGHT, snapshot="s", taken_at=NIGHT, volumes=["data"])
+    site = replace(SITE, requested_at=NIGHT + HOUR, damaged=damaged)
+    assert starts(deployed(status=status), now=NIGHT + HOUR, site=site) is damaged
