@@ -270,7 +270,9 @@ async def _upload(order: BackupOrder, restic: Restic, directory: Path, contents:
         # restic's cache and its temporary files are on the disk of the copy.
         snapshot = await _spare_disks(order, restic.back_up(directory, contents), [(directory, _COPY), *local])
     except (Unavailable, Upstream) as failure:  # also if the disk was full before the guard's next look
-        if order.is_default and local and not order.is_damaged and not isinstance(failure, (Damaged, Locked)):
+        # Without `keep`, nothing may be removed: the user keeps all, or a check has failed.
+        may_prune = order.is_default and order.keep and not order.is_damaged
+        if may_prune and local and not isinstance(failure, (Damaged, Locked)):
             try:  # the files of the aborted upload would keep the disk at its limit
                 await restic.remove_unused_files()
             except ShoalError as error:

@@ -698,7 +698,8 @@ async def test_a_directory_is_restored_only_where_there_is_no_data(node, locatio
         await restore_to(tmp_path / "link/other")
 
 
-async def test_an_aborted_default_backup_frees_its_space_in_the_repository(location, tmp_path):
+@pytest.mark.parametrize("keep", [{"last": 1}, {}])
+async def test_an_aborted_default_backup_frees_its_space_in_the_repository(location, tmp_path, keep):
     with mounted(tmp_path / "small", "-t", "tmpfs", "-o", "size=100m", "none") as disk:
         location = shutil.copytree(location, disk / "repository")
         async with node_in(tmp_path) as node:
@@ -706,8 +707,13 @@ async def test_an_aborted_default_backup_frees_its_space_in_the_repository(locat
             file.write_text("small")
             await node.backups.run(order(location, is_default=True))
             file.write_bytes(os.urandom(120 << 20))
+            (unused := location / "data/00" / ("0" * 64)).parent.mkdir(exist_ok=True)
+            unused.write_text("in no index")
             with pytest.raises((Unavailable, Upstream), match="space"):
-                await node.backups.run(order(location, is_default=True, repository_exists=True))
+                await node.backups.run(order(location, is_default=True, repository_exists=True, keep=keep))
+            assert unused.exists() is not bool(keep)
+            if not keep:
+                return
             assert shutil.disk_usage(disk).used < 25 << 20
             file.write_text("small again")
             assert not (await node.backups.run(order(location, is_default=True, keep={"last": 1}))).error
