@@ -54,6 +54,8 @@ class BackupView(Api, kw_only=True):
     check_error: str = ""
     started: str = ""
     """When the last run began, which tells it from the runs before."""
+    shared: str = ""
+    """Which of the slot's data is in the backups of other services instead."""
 
 
 class StandbyView(Api, kw_only=True):

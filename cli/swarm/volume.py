@@ -336,6 +336,7 @@ def _run_backup(client: Client, args: argparse.Namespace) -> str:
     output.warn(*(backup.warning for backup in backups.values()))
     return "\n".join(
         f"made snapshot {backup.snapshot} of {slot}; it was frozen for {backup.freeze_seconds:.2f} s"
+        + (make_printable(f". It lacks shared data: {backup.shared}") if backup.shared else "")
         for slot, backup in backups.items()
     )
 

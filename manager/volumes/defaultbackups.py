@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -48,9 +48,33 @@ def contents_of(view: View, service: Service, number: int, template: TaskSpec | 
     that label says when its containers may be frozen, and where the data may be sent. Other shared data
     belongs to its oldest service and first slot, because each backup of it freezes all its users."""
     own = _mounted(service, number, template)
+    taken = _find_taken(view, service, number, own.places)
+    volumes = [name for name in own.volumes if name not in taken]
+    return Contents(volumes, {name: path for name, path in own.binds.items() if path not in taken})
+
+
+def find_owners(view: View, service: Service, slot: int = 0) -> dict[str, str]:
+    """By the names in a snapshot, the other services that back up data of this slot, or of any slot."""
+    owners = {}
+    for number in _slots_with_data(service):
+        if slot in (0, number):
+            own = _mounted(service, number)
+            taken = _find_taken(view, service, number, own.places)
+            places = {name: name for name in own.volumes} | own.binds
+            owners |= {name: taken[place] for name, place in places.items() if place in taken}
+    return {name: owner for name, owner in owners.items() if owner != service.spec.name}
+
+
+def describe_owners(owners: Mapping[str, str]) -> str:
+    return ", ".join(f"{name} is in the backups of {owner}" for name, owner in sorted(owners.items()))
+
+
+def _find_taken(view: View, service: Service, number: int, places: set[str]) -> dict[str, str]:
+    """By place, the service whose slot comes first."""
     if BACKUP in service.spec.labels:
-        return own
-    home, places, taken = service.slots[number].home, own.places, set()
+        return {}
+    home = service.slots[number].home
+    earlier: list[tuple[Service, int]] = []
     for listed in view.all(Service):
         other = service if listed.id == service.id else listed
         # A shortcut: this runs for each pair of services.
@@ -59,9 +83,9 @@ def contents_of(view: View, service: Service, number: int, template: TaskSpec | 
             continue
         for other_number, slot in _slots_with_data(other).items():
             if slot.home == home and _comes_first(other, other_number, service, number):
-                taken |= _mounted(other, other_number).places
-    volumes = [name for name in own.volumes if name not in taken]
-    return Contents(volumes, {name: path for name, path in own.binds.items() if path not in taken})
+                earlier.append((other, other_number))
+    earlier.sort(key=lambda one: (BACKUP not in one[0].spec.labels, one[0].meta.created_at, one[0].id), reverse=True)
+    return {place: other.spec.name for other, its_number in earlier for place in _mounted(other, its_number).places}
 
 
 def _comes_first(other: Service, other_number: int, service: Service, number: int) -> bool:

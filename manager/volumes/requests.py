@@ -257,8 +257,10 @@ def with_backup(
     if is_default:
         slots = {n: slots[n] for n in defaultbackups.select_slots(view, service) if n in slots}
         if not slots:
+            owners = defaultbackups.describe_owners(defaultbackups.find_owners(view, service, slot))
             raise Conflict(
-                f"another service or replica backs up the data of {service.spec.name}; shoal volume ls lists its users"
+                f"another service or replica backs up the data of {service.spec.name}: "
+                f"{owners or 'shoal volume ls lists its users'}"
             )
     for number, slot_status in slots.items():
         status = slot_status.backup or BackupStatus(since=now)

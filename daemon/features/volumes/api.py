@@ -399,6 +399,8 @@ class VolumeApi:
         """Changes nothing."""
         _required_name(body)
         service = view.service_named(body.name) if view is not None else None
+        if view is not None and service is not None:
+            snapshotchoice.refuse_shared(view, service, body)
         if view is not None and service is not None and is_replicated(service.spec.labels) and not body.slot:
             snapshots = await self._list_snapshots(view, self._chosen_node(view, body), body)
             body = replace(body, slot=snapshotchoice.choose_member(view, snapshots, body))

@@ -21,6 +21,7 @@ from manager.labels import backuppolicy
 from manager.labels.backuppolicy import bind_sources, has_backups
 from manager.labels.volumelabels import volume_names
 from manager.store.view import View
+from manager.volumes.defaultbackups import describe_owners, find_owners
 from manager.volumes.locations import find_constrained_services
 from manager.volumes.problems import may_take_writes
 from manager.volumes.repositorychecks import describe_damage
@@ -91,6 +92,7 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
                 is_covered = is_bind_name(entry.name) or entry.name in backuppolicy.volume_names(service, number)
                 if slot is not None and slot.backup is not None and slot.home == node_id and is_covered:
                     backup = _backup_view(view, slot.backup, entry.name, present.get(entry.name, ""))
+                    backup.shared = describe_owners(find_owners(view, service, number))
                     entry.backups = entry.backups | {label: backup}
                     # A slot that was scaled away keeps its last status, which says nothing about later backups.
                     rank = (not slot.removed_at, slot.backup.started_at)

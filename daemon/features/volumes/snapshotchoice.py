@@ -7,6 +7,7 @@ from typing import Final
 
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.rules.volumenames import is_bind_name
+from api.types.objects import Service
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet
 from api.types.volumeviews import BackupBody
@@ -14,6 +15,7 @@ from manager.data import origins
 from manager.data.failedbackups import describe_damaged, without_failed
 from manager.labels.definitions import is_replicated
 from manager.store.view import View
+from manager.volumes import defaultbackups
 from manager.volumes.requests import is_scaled_away
 
 MANUAL: Final = "manual"
@@ -77,6 +79,18 @@ def find_member_on(view: View, service: str, node_id: str, volumes: Collection[s
         if volume_set.node_id == node_id and not set(volume_set.volumes).isdisjoint(volumes):
             return slot
     return 0
+
+
+def refuse_shared(view: View, service: Service, body: BackupBody) -> None:
+    """Raises Conflict for data that another service backs up. This one's snapshots lack it, or have an old state."""
+    if body.snapshot or body.repository or view.site_backup() is None:
+        return
+    owners = defaultbackups.find_owners(view, service, body.slot)
+    if owners := {name: owner for name, owner in owners.items() if not body.volumes or name in body.volumes}:
+        raise Conflict(
+            f"{body.name} shares data: {defaultbackups.describe_owners(owners)}. Restore it by that service's name. "
+            f"For the snapshots of {body.name}, select its other data with --volume, or pass --snapshot"
+        )
 
 
 def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, node: str) -> Snapshot:

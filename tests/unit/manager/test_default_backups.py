@@ -333,3 +333,19 @@ def test_no_snapshot_is_recent_while_the_site_is_damaged(damaged):
     status = BackupStatus(started_at=NIGHT, snapshot="s", taken_at=NIGHT, volumes=["data"])
     site = replace(SITE, requested_at=NIGHT + HOUR, damaged=damaged)
     assert starts(deployed(status=status), now=NIGHT + HOUR, site=site) is damaged
+
+
+def test_a_backup_and_a_restore_name_the_owner_of_shared_data():
+    first = deployed("web")
+    second, third = (
+        replace(deployed(name, mounts=mounts), meta=Meta(created_at=first.meta.created_at + age))
+        for name, mounts, age in (("jobs", [DATA, UPLOADS], 1), ("mail", [DATA], 2))
+    )
+    view, body = view_of(SITE, node(), first, second, third), BackupBody(name="jobs", replace=True)
+    with pytest.raises(Conflict, match="data is in the backups of web"):
+        requests.with_backup(view, "mail", 0, NIGHT, lambda: "run")
+    with pytest.raises(Conflict, match="data is in the backups of web"):
+        snapshotchoice.refuse_shared(view, second, body)
+    snapshotchoice.refuse_shared(view, second, replace(body, snapshot="s"))
+    snapshotchoice.refuse_shared(view, second, replace(body, volumes=[bind_name("/uploads")]))
+    snapshotchoice.refuse_shared(view, first, replace(body, name="web"))
