@@ -35,6 +35,10 @@ from manager.volumes.targets import is_ready, other_set_on, serving_nodes
 POLL_S: Final = 0.1
 TRANSFER_S: Final = 300.0
 """The last step of a restore only renames volumes, but it waits without end for a node that is down."""
+HAS_FILES: Final = (
+    "it has files, which stay. Unless this node has backed them up or restored them, or they equal the snapshot, they "
+    "hold its services, and the restore names the way on"
+)
 
 
 @dataclass
@@ -124,7 +128,7 @@ class SiteVolumes:
                 if is_of_project:
                     # Files there may come from a checkout. Only the node can tell them from the data.
                     item.state, item.source, item.had_files = RESTORE, piece.source, is_there
-                    item.message = "it has files: unless they are its data, move it aside" if is_there else ""
+                    item.message = HAS_FILES if is_there else ""
                 else:  # it has a backup, so --allow-empty-volumes for another service must not start this one empty
                     item.state, item.message = FAILED, _describe_manual_restore(new, item, piece.source)
             elif piece.source is not None:

@@ -639,6 +639,29 @@ async def test_a_checkout_holds_its_service_and_an_inner_directory_gets_its_own_
     assert not new.store.view().site_restore().held
 
 
+async def test_at_scale_zero_a_restore_releases_a_service_without_starting_it(sites, location, tmp_path):
+    old, new, path = await sites("old"), await sites("new"), tmp_path / "uploads"
+    path.mkdir()
+    (path / "photo").write_text("older")
+    await old.set(location)
+    await add_writer(old, "web", path)
+    await back_up_directory(old, location, "web", path)
+    await old.back_up()
+    path.rename(tmp_path / "lost")
+    path.mkdir()
+    (path / "photo").write_text("newer")
+    assert "scale its services to 0" in (await new.restore(location)).data[0].message
+
+    service = new.service("web")
+    stopped = replace(service.spec, mode=replace(service.spec.mode, replicated=ReplicatedService(replicas=0)))
+    await new.control.update_service(service.id, stopped, service.meta.version)
+    path.rename(tmp_path / "mine")
+    await new.restore(location)
+    assert not new.store.view().site_restore().held
+    assert new.service("web").spec.mode.replicated.replicas == 0
+    assert not any(task.status.container_id for task in new.store.view().all(Task))
+
+
 async def test_replace_restores_a_projects_directory_only_to_a_path_without_data(sites, location, tmp_path):
     site = await sites("site")
     (path := tmp_path / "uploads").mkdir()
