@@ -24,25 +24,23 @@ def describe_skipped(snapshots: Sequence[Snapshot], chosen: Snapshot) -> str:
     newest = max(same, key=lambda snapshot: snapshot.time, default=chosen)
     if not newest.failed or newest.time <= chosen.time:
         return ""
+    if newest.damaged:
+        return f"{newest.name} has a newer snapshot, but a check has found it damaged"
     return (
-        f"snapshot {newest.id} of {newest.name} is newer, but {_describe_fault(newest)}. "
+        f"snapshot {newest.id} of {newest.name} is newer, but its backup failed. "
         f"To try it, pass --snapshot {newest.id} to shoal volume restore"
     )
 
 
-def describe_damaged(snapshots: Sequence[Snapshot]) -> str:
-    """For data that has no usable snapshot: name the newest damaged one. Empty if there is none."""
-    newest = max((one for one in snapshots if one.damaged), key=lambda snapshot: snapshot.time, default=None)
-    if newest is None:
+def describe_damaged(snapshots: Sequence[Snapshot], others: Sequence[Snapshot] = ()) -> str:
+    """For data that has no usable snapshot: name the newest good one of `others`. Empty if none is damaged."""
+    if not any(snapshot.damaged for snapshot in snapshots):
         return ""
-    return (
-        f"a check has found damage in its snapshots. To try the newest after a repair, pass --snapshot {newest.id} to "
-        "shoal volume restore"
-    )
-
-
-def _describe_fault(snapshot: Snapshot) -> str:
-    return "a check has found it damaged" if snapshot.damaged else "its backup failed"
+    problem = "a check has found damage in its snapshots"
+    good = max((one for one in others if not one.failed), key=lambda snapshot: snapshot.time, default=None)
+    if good is None:
+        return f"{problem}; shoal volume backups lists all that there are"
+    return f"{problem}. To restore the newest good one of another swarm or host, pass --snapshot {good.id}"
 
 
 def _identify_volumes(snapshot: Snapshot) -> tuple[str, str, str]:

@@ -129,8 +129,9 @@ def describe_skipped(snapshots: Sequence[SiteSnapshot], chosen: SiteSnapshot) ->
     newest = [snapshot for snapshot in snapshots if snapshot.owner == chosen.owner][-1]
     if newest == chosen or not newest.failed:
         return []
-    fault = "a check has found it damaged" if newest.damaged else "its backup failed"
-    return [f"snapshot {newest.id} has a newer state, but {fault}. To try it, pass --snapshot {newest.id}"]
+    if newest.damaged:
+        return ["there is a newer state, but a check has found it damaged"]
+    return [f"snapshot {newest.id} has a newer state, but its backup failed. To try it, pass --snapshot {newest.id}"]
 
 
 def find_irreplaceable(

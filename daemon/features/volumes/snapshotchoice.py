@@ -103,7 +103,8 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     if not body.snapshot:
         # Only now, because the data of another swarm or replica must not take the place of damaged snapshots.
         if not (usable := without_failed(candidates)):
-            raise Conflict(f"{body.name} has no usable backup: {describe_damaged(candidates)}")
+            others = [snapshot for snapshot in snapshots if snapshot.name == candidates[-1].name]
+            raise Conflict(f"{body.name} has no usable backup: {describe_damaged(candidates, others)}")
         candidates = usable
     newest = candidates[-1]
     service = view.service_named(body.name) if view is not None else None

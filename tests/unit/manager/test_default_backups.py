@@ -24,7 +24,7 @@ from cli.swarm.deploy.plan import withdrawals
 from cli.swarm.site.files import refuse_backed_up_key
 from daemon.access.stack.routes import RULES
 from daemon.features.volumes import inplace, snapshotchoice
-from manager.data.failedbackups import without_failed
+from manager.data.failedbackups import describe_skipped, without_failed
 from manager.labels import backuppolicy
 from manager.labels.volumelabels import backup_policy
 from manager.site import coverage
@@ -212,8 +212,11 @@ def test_no_restore_chooses_a_damaged_snapshot():
     damaged, body = replace(good, id="damaged", time=2, failed=True, damaged=True), BackupBody(name="db")
     assert snapshotchoice.choose(None, [good, damaged], body, "a") == good
     assert without_failed([damaged]) == []
-    with pytest.raises(Conflict, match="pass --snapshot damaged"):
+    with pytest.raises(Conflict, match="shoal volume backups lists"):
         snapshotchoice.choose(None, [damaged], body, "a")
+    with pytest.raises(Conflict, match="pass --snapshot good"):
+        snapshotchoice.choose(None, [replace(good, owner="earlier"), damaged], body, "a")
+    assert describe_skipped([good, damaged], good) == "db.1 has a newer snapshot, but a check has found it damaged"
     assert snapshotchoice.choose(None, [damaged], replace(body, snapshot="damaged"), "a") == damaged
 
 
