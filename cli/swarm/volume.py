@@ -395,6 +395,8 @@ def _restore_volumes(client: Client, args: argparse.Namespace) -> str:
         kept = f"The replaced data is kept as {', '.join(restored.set_aside)}"
     if (transfer := restored.transfer) is None:
         return consent.conclude(f"{line}. {kept}", text.way_back_without_service(restored.set_aside))
+    if restored.set_aside:  # only directories, because the transfer sets the volumes aside
+        kept += ", and shoal volume ls lists the replaced volumes"
     with _reporting_interruption(transfer, args.name, text.describe_snapshot(restored.snapshot)):
         output.warn(transfer.warning)
         _follow_transfer(client, transfer)

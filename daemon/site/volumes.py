@@ -316,8 +316,8 @@ class SiteVolumes:
                     continue
                 # Files that were not there before are the older ones of the outer directory's snapshot.
                 order = replace(order, replace=outer is not None and not item.had_files)
-                await self._api.restore_directory(item.node_id, self._repositories[source.snapshot.id], order)
-                item.state, item.message = PRESENT, ""
+                old = await self._api.restore_directory(item.node_id, self._repositories[source.snapshot.id], order)
+                item.state, item.message = PRESENT, f"what was there is kept as {', '.join(old)}" if old else ""
             except ShoalError as error:
                 manual = _describe_manual_restore(self._manager.store.view(), item, source)
                 item.state, item.message = FAILED, f"{error.message}. {manual}"

@@ -55,12 +55,15 @@ def _create_parents(path: Path) -> None:
             os.chown(parent, above.st_uid, above.st_gid, follow_symlinks=False)
 
 
-def install(complete: Path, path: Path, now: int) -> None:
-    """Rename a restored directory to a path without data. A checkout's placeholders there are set aside. Blocking."""
+def install(complete: Path, path: Path, now: int) -> list[str]:
+    """Rename a restored directory to a path without data. A checkout's placeholders there are set aside, and their new
+    path is returned. Blocking."""
+    set_aside = []
     if path.exists() and not (path.is_dir() and Root(path).is_empty()):
-        path.rename(path.with_name(old_copy_name(path.name, now)))
+        set_aside.append(str(path.rename(path.with_name(old_copy_name(path.name, now)))))
     complete.rename(path)
     sync_directory(path.parent)
+    return set_aside
 
 
 def has_files_at(volume: Path, path: str) -> bool:

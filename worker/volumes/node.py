@@ -78,8 +78,7 @@ class NodeVolumes:
             if query.repository is None:
                 return QueryResult(volumes=await self._list_volumes(sizes=query.sizes))
             if query.restore is not None and query.restore.directory:
-                await self.restores.restore_directory(query.repository, query.restore)
-                return QueryResult()
+                return QueryResult(set_aside=await self.restores.restore_directory(query.repository, query.restore))
             if query.restore is not None:
                 return QueryResult(set_aside=await self.restores.restore(query.repository, query.restore))
             return QueryResult(snapshots=await self.restores.snapshots(query.repository))

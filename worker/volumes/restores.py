@@ -72,9 +72,9 @@ class Restores:
                 await to_its_end(store.install(record, directory / name))
         return await to_its_end(replace_volumes(self._local, replaced, now + 1))
 
-    async def restore_directory(self, repository: Repository, order: RestoreOrder) -> None:
+    async def restore_directory(self, repository: Repository, order: RestoreOrder) -> list[str]:
         """The directory appears only when it is complete, and in the place of files only with `order.replace`, which
-        sets them aside. One that already has the snapshot's data, or newer data, stays."""
+        sets them aside. One that already has the snapshot's data, or newer data, stays. Returns what was set aside."""
         (name,) = order.names
         check_name(name)
         path, restic = Path(order.directory), Restic(repository, self._cache)
@@ -83,7 +83,7 @@ class Restores:
         if not order.replace and await directories.with_data([order.directory]):
             is_known = await pathcalls.run(order.directory, partial(known.has_data_of, path, snapshot.time))
             if is_known or await self._is_copy(path, snapshot.digests.get(name, "")):
-                return
+                return []
         await _require_free(order)
         # Beside the path, so that a rename installs it. The next attempt removes what a crash has left.
         staging = await asyncio.to_thread(directories.prepare_staging, path)
@@ -92,7 +92,9 @@ class Restores:
             await flush(staging)
             await _require_free(order)
             await asyncio.to_thread(known.remember, path, snapshot.time, staging / "files" / name)
-            await to_its_end(asyncio.to_thread(directories.install, staging / "files" / name, path, time.time_ns()))
+            return await to_its_end(
+                asyncio.to_thread(directories.install, staging / "files" / name, path, time.time_ns())
+            )
         finally:
             await to_its_end(asyncio.to_thread(remove_tree, staging))
 

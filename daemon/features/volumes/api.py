@@ -374,11 +374,11 @@ class VolumeApi:
     async def restore(self, body: BackupBody) -> Restored:
         view = await self._store_view()
         plan, node_id, query, volumes, request, directories = await self._prepare_restore(view, body)
-        result = QueryResult()
+        set_aside: list[str] = []
         if query.restore is not None and query.restore.names:
-            result = await self._query_node(view, node_id, query)
+            set_aside += (await self._query_node(view, node_id, query)).set_aside
         for order in directories:
-            await self._query_node(view, node_id, replace(query, restore=order))
+            set_aside += (await self._query_node(view, node_id, replace(query, restore=order))).set_aside
         transfer = None
         if request is not None:
             transfer = await self._start(request, dry_run=False, allow_empty=body.allow_empty_volumes)
@@ -386,14 +386,16 @@ class VolumeApi:
             snapshot=plan.snapshot,
             node=plan.node,
             volumes=volumes,
-            set_aside=result.set_aside,
+            set_aside=set_aside,
             transfer=transfer,
             newer=plan.newer,
         )
 
-    async def restore_directory(self, node_id: str, repository: Repository, order: RestoreOrder) -> None:
-        """For a site's restore, which has the path from the saved state. No request of the API can name one."""
-        await self._query_node(await self._store_view(), node_id, Query(repository=repository, restore=order))
+    async def restore_directory(self, node_id: str, repository: Repository, order: RestoreOrder) -> list[str]:
+        """For a site's restore, which has the path from the saved state. No request of the API can name one. Returns
+        what was set aside."""
+        query = Query(repository=repository, restore=order)
+        return (await self._query_node(await self._store_view(), node_id, query)).set_aside
 
     async def _prepare_restore(self, view: View | None, body: BackupBody) -> _Restore:
         """Changes nothing."""

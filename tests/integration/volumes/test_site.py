@@ -677,7 +677,10 @@ async def test_replace_restores_a_projects_directory_only_to_a_path_without_data
     stopped = replace(service.spec, mode=replace(service.spec.mode, replicated=ReplicatedService(replicas=0)))
     await site.control.update_service(service.id, stopped, service.meta.version)
     await site.swarm.until(lambda: all(task.status.state > TaskState.RUNNING for task in site.store.view().all(Task)))
-    assert (await volumes.restore(body)).volumes == [str(path)]
+    path.mkdir()
+    (path / ".gitkeep").touch()
+    restored = await volumes.restore(body)
+    assert (restored.volumes, restored.set_aside) == ([str(path)], [str(*tmp_path.glob("uploads.old-*"))])
     assert (path / "photo").read_text() == "data"
 
 
