@@ -175,6 +175,8 @@ class SiteReport(Api, kw_only=True):
     """Always empty, because every repository is checked."""
     pending_data: list[str] = []
     """The replicas whose default backup is under way, or waits for its turn."""
+    earlier_data: dict[str, str] = {}
+    """By service, the time of its oldest slot's snapshot, if that was made before the last request for a backup."""
     data_error: str = ""
     """Which default backups have failed or are overdue, and which others have failed without any snapshot, and why."""
     removed_services: dict[str, int] = {}

@@ -40,12 +40,23 @@ def report(view: View, now: int = 0) -> SiteReport:
         result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
         result.pending, result.waiting = backup.requested > backup.served, backup.waiting
         result.pending_data = defaultbackups.list_pending(view, backup)
+        result.earlier_data = _find_earlier_data(view, backup.requested_at)
         result.data_error = _describe_failures(defaultbackups.find_failures(view, now) | _find_failed_labels(view))
         removed = sorted(backup.removed_services.items())
         result.removed_services = {name: count for name, count in removed if view.service_named(name) is None}
         result.error, result.check_error = backup.error, backup.check_error
         result.missing_builds, result.replaced_by = backup.missing_builds, backup.replaced_by
     return result
+
+
+def _find_earlier_data(view: View, requested_at: int) -> dict[str, str]:
+    earlier = {}
+    for service in contents.lasting_services(view):
+        statuses = (service.slots[number].backup for number in defaultbackups.select_slots(view, service))
+        times = [status.taken_at for status in statuses if status is not None and status.snapshot]
+        if times and min(times) < requested_at:
+            earlier[service.spec.name] = time_text(min(times))
+    return earlier
 
 
 def _find_failed_labels(view: View) -> dict[str, str]:

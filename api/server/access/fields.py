@@ -208,7 +208,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "site.MissingData": Fields("Name Services Paths State Hint"),
     "site.SiteReport": Fields(
         "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held "
-        "Unchecked MissingData PendingData RemovedServices Directories",
+        "Unchecked MissingData PendingData EarlierData RemovedServices Directories",
         DataError=mask_error,
         Waiting=mask_error,
         Repository=mask_text,
@@ -408,7 +408,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "volume.VolumeList": Fields("Volumes", Warnings=mask_error),
     "volume.VolumeUsage": Fields("RefCount Size"),
     "volumeviews.BackupView": Fields(
-        "Snapshot Time FreezeSeconds Running Progress Waiting Checking Checked Started",
+        "Snapshot Time FreezeSeconds Running Progress Waiting Checking Checked Started Shared",
         Error=mask_error,
         Warning=mask_error,
         CheckError=mask_error,

@@ -131,7 +131,14 @@ def _await_backup(client: Client, timeout_s: float) -> str:
     if failure := _describe_failure(report):
         raise Upstream(failure)
     warn_about(report)
-    return output.make_printable(f"made snapshot {report.snapshot} of the site in {report.repository}")
+    lines = [f"made snapshot {report.snapshot} of the site in {report.repository}"]
+    if report.earlier_data:  # whoever gives up a host now would lose the writes since then
+        names, age = sorted(report.earlier_data), format_age(min(report.earlier_data.values()), time.time_ns())
+        lines.append(
+            f"the data of {', '.join(names)} was not backed up now; the oldest of these snapshots is {age} old. "
+            f"To back it up now, run: {'; '.join(f'shoal volume backup {name}' for name in names)}"
+        )
+    return "\n".join(map(output.make_printable, lines))
 
 
 def _describe_failure(report: SiteReport) -> str:

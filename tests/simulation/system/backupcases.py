@@ -103,7 +103,10 @@ async def data_without_space_is_one_fault_and_fails_the_command(user):
     headroom.spare_bytes = spare
     await world.sleep(700)
     assert _backed_up(world) == ["shop_web.1"], "it is not repeated that day"
-    await _succeeds(world, "site", "backup")
+    done = await world.shoal("site", "backup")
+    assert done.status == 0, done.output
+    assert "the data of shop_web was not backed up now" in done.output
+    assert "run: shoal volume backup shop_web" in done.output
     assert _backed_up(world) == ["shop_queue.1", "shop_store.1", "shop_web.1"]
 
 
