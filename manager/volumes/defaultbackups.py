@@ -55,7 +55,7 @@ def contents_of(view: View, service: Service, number: int, template: TaskSpec | 
 
 def find_owners(view: View, service: Service, slot: int = 0) -> dict[str, str]:
     """By the names in a snapshot, the other services that back up data of this slot, or of any slot."""
-    owners = {}
+    owners: dict[str, str] = {}
     for number in _slots_with_data(service):
         if slot in (0, number):
             own = _mounted(service, number)

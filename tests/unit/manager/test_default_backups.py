@@ -23,14 +23,14 @@ from cli.swarm.common.compose import contains_home
 from cli.swarm.deploy.plan import withdrawals
 from cli.swarm.site.files import refuse_backed_up_key
 from daemon.access.stack.routes import RULES
-from daemon.features.volumes import inplace, snapshotchoice
+from daemon.features.volumes import inplace, listing, snapshotchoice
 from manager.data.failedbackups import describe_skipped, without_failed
 from manager.labels import backuppolicy
 from manager.labels.volumelabels import backup_policy
 from manager.site import coverage
 from manager.site.report import report, site_problems
 from manager.site.snapshots import SiteSnapshot, choose_snapshot
-from manager.volumes import backups, defaultbackups, repositorychecks, requests
+from manager.volumes import backups, defaultbackups, problems, repositorychecks, requests
 from tests.unit.manager import make
 from tests.unit.manager.test_site import FRESH, SETTINGS, named, view_of
 
@@ -352,3 +352,13 @@ def test_a_backup_and_a_restore_name_the_owner_of_shared_data():
     snapshotchoice.refuse_shared(view, second, replace(body, snapshot="s"))
     snapshotchoice.refuse_shared(view, second, replace(body, volumes=[bind_name("/uploads")]))
     snapshotchoice.refuse_shared(view, first, replace(body, name="web"))
+    rows = listing.list_volumes(view, {})
+    shared = {slot: backup.shared for row in rows for slot, backup in row.backups.items()}
+    assert (shared["web.1"], shared["jobs.1"]) == ("", "data is in the backups of web")
+
+
+@pytest.mark.parametrize(("error", "hint"), [("not enough disk space on node a", "free disk"), ("403", "check the")])
+def test_the_hint_for_a_full_disk_says_to_free_space(error, hint):
+    service = deployed(labels={"shoal.backup": "@daily"}, status=replace(WAITING, error=error))
+    (fault,) = problems.find_volume_problems(view_of(SITE, node(), service), service, NIGHT)
+    assert fault.hint.startswith(hint)
