@@ -95,6 +95,7 @@ async def data_without_space_is_one_fault_and_fails_the_command(user):
     assert failed.status == 1
     assert "shop_queue.1" in failed.output
     assert "not enough disk space" in failed.output
+    assert "free some there" in failed.output
     await world.sleep(20)
     (fault,) = (problem for problem in await world.inspect("/swarm/troubles") if "backup" in str(problem))
     assert "shop_store.1" in str(fault)
@@ -102,7 +103,10 @@ async def data_without_space_is_one_fault_and_fails_the_command(user):
     headroom.spare_bytes = spare
     await world.sleep(700)
     assert _backed_up(world) == ["shop_web.1"], "it is not repeated that day"
-    await _succeeds(world, "site", "backup")
+    done = await world.shoal("site", "backup")
+    assert done.status == 0, done.output
+    assert "the data of shop_web was not backed up now" in done.output
+    assert "run: shoal volume backup shop_web" in done.output
     assert _backed_up(world) == ["shop_queue.1", "shop_store.1", "shop_web.1"]
 
 
@@ -112,10 +116,10 @@ async def after_damage_backups_are_made_but_fail_until_a_check_passes(user):
     world.repository.is_damaged = True
     await _succeeds(world, "volume", "backup", DATABASE.full_name)
     assert (await world.shoal("site", "backup", "--check")).status == 1
-    for words in (("volume", "backup", DATABASE.full_name), ("site", "backup")):
+    for words, made in ((("volume", "backup", DATABASE.full_name), 1), (("site", "backup"), 2)):
         count = len(world.repository.snapshots)
         failed = await world.shoal(*words)
-        assert (failed.status, len(world.repository.snapshots)) == (1, count + 1), failed.output
+        assert (failed.status, len(world.repository.snapshots)) == (1, count + made), failed.output
         assert "shoal site set --repository NEW" in failed.output
     world.repository.is_damaged = False
     await _succeeds(world, "site", "backup", "--check")

@@ -23,14 +23,14 @@ from cli.swarm.common.compose import contains_home
 from cli.swarm.deploy.plan import withdrawals
 from cli.swarm.site.files import refuse_backed_up_key
 from daemon.access.stack.routes import RULES
-from daemon.features.volumes import inplace, snapshotchoice
-from manager.data.failedbackups import without_failed
+from daemon.features.volumes import inplace, listing, snapshotchoice
+from manager.data.failedbackups import describe_skipped, without_failed
 from manager.labels import backuppolicy
 from manager.labels.volumelabels import backup_policy
 from manager.site import coverage
 from manager.site.report import report, site_problems
 from manager.site.snapshots import SiteSnapshot, choose_snapshot
-from manager.volumes import backups, defaultbackups, repositorychecks, requests
+from manager.volumes import backups, defaultbackups, problems, repositorychecks, requests
 from tests.unit.manager import make
 from tests.unit.manager.test_site import FRESH, SETTINGS, named, view_of
 
@@ -212,8 +212,11 @@ def test_no_restore_chooses_a_damaged_snapshot():
     damaged, body = replace(good, id="damaged", time=2, failed=True, damaged=True), BackupBody(name="db")
     assert snapshotchoice.choose(None, [good, damaged], body, "a") == good
     assert without_failed([damaged]) == []
-    with pytest.raises(Conflict, match="pass --snapshot damaged"):
+    with pytest.raises(Conflict, match="shoal volume backups lists"):
         snapshotchoice.choose(None, [damaged], body, "a")
+    with pytest.raises(Conflict, match="pass --snapshot good"):
+        snapshotchoice.choose(None, [replace(good, owner="earlier"), damaged], body, "a")
+    assert describe_skipped([good, damaged], good) == "db.1 has a newer snapshot, but a check has found it damaged"
     assert snapshotchoice.choose(None, [damaged], replace(body, snapshot="damaged"), "a") == damaged
 
 
@@ -310,3 +313,52 @@ def test_a_new_disposable_label_takes_backups_away():
     assert lost({"shoal.disposable": "/data"}, {"shoal.disposable": "true"}) == ["/uploads of db"]
     assert lost({}, {"shoal.disposable": "/data"}) == ["/data of db"]
     assert lost(OWN, OWN | {"shoal.disposable": "true"}) == lost({}, {}) == []
+
+
+def test_a_label_that_has_failed_without_any_snapshot_fails_the_sites_backup():
+    def error(**status):
+        service = deployed(labels={"shoal.backup": "@daily"}, status=replace(WAITING, **status))
+        return report(view_of(SITE, node(), service), NIGHT).data_error
+
+    assert error(error="no space") == "db.1: no space"
+    assert error() == error(error="no space", snapshot="s") == ""
+
+
+def test_one_snapshot_in_the_sites_repository_outranks_a_dropped_label():
+    status = BackupStatus(snapshot="s", repository_id=SETTINGS.repository_id)
+    slots = {1: SlotStatus(home="a", backup=status), 2: SlotStatus(home="b", backup=WAITING)}
+    service = replace(deployed(), slots=slots, previous_spec=deployed(labels=OWN).spec)
+    assert backups.last_repository_of(view_of(SITE, service), service).location == SETTINGS.location
+
+
+@pytest.mark.parametrize("damaged", [False, True])
+def test_no_snapshot_is_recent_while_the_site_is_damaged(damaged):
+    status = BackupStatus(started_at=NIGHT, snapshot="s", taken_at=NIGHT, volumes=["data"])
+    site = replace(SITE, requested_at=NIGHT + HOUR, damaged=damaged)
+    assert starts(deployed(status=status), now=NIGHT + HOUR, site=site) is damaged
+
+
+def test_a_backup_and_a_restore_name_the_owner_of_shared_data():
+    first = deployed("web")
+    second, third = (
+        replace(deployed(name, mounts=mounts), meta=Meta(created_at=first.meta.created_at + age))
+        for name, mounts, age in (("jobs", [DATA, UPLOADS], 1), ("mail", [DATA], 2))
+    )
+    view, body = view_of(SITE, node(), first, second, third), BackupBody(name="jobs", replace=True)
+    with pytest.raises(Conflict, match="data is in the backups of web"):
+        requests.with_backup(view, "mail", 0, NIGHT, lambda: "run")
+    with pytest.raises(Conflict, match="data is in the backups of web"):
+        snapshotchoice.refuse_shared(view, second, body)
+    snapshotchoice.refuse_shared(view, second, replace(body, snapshot="s"))
+    snapshotchoice.refuse_shared(view, second, replace(body, volumes=[bind_name("/uploads")]))
+    snapshotchoice.refuse_shared(view, first, replace(body, name="web"))
+    rows = listing.list_volumes(view, {})
+    shared = {slot: backup.shared for row in rows for slot, backup in row.backups.items()}
+    assert (shared["web.1"], shared["jobs.1"]) == ("", "data is in the backups of web")
+
+
+@pytest.mark.parametrize(("error", "hint"), [("not enough disk space on node a", "free disk"), ("403", "check the")])
+def test_the_hint_for_a_full_disk_says_to_free_space(error, hint):
+    service = deployed(labels={"shoal.backup": "@daily"}, status=replace(WAITING, error=error))
+    (fault,) = problems.find_volume_problems(view_of(SITE, node(), service), service, NIGHT)
+    assert fault.hint.startswith(hint)
