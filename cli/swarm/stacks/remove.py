@@ -21,6 +21,7 @@ from base.text import human_size
 from cli import consent, output
 from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock, stack_path
 from cli.swarm.deploy.model import mounts_of
@@ -28,6 +29,8 @@ from cli.swarm.deploy.values import requests
 from cli.swarm.nodes.swarm import wait
 
 TIMEOUT_S: Final = 600
+STOP_S: Final = 30.0
+"""Longer than a container takes to stop by default."""
 
 
 class _Object(NamedTuple):
@@ -264,6 +267,16 @@ def _remove_when_unused(client: Client, row: SwarmVolume) -> list[str]:
     return []
 
 
+def _remove_after_last_container(client: Client, row: SwarmVolume) -> None:
+    """`shoal rm` returns before the containers of its services have stopped. Raises Conflict if one stays."""
+    poll = Poll(STOP_S)
+    while conflicts := _remove_when_unused(client, row):
+        if poll.expired:
+            raise Conflict(conflicts[0])
+        poll.note(f"waiting: {conflicts[0]}")
+        poll.pause()
+
+
 def _remove_volume(client: Client, row: SwarmVolume) -> None:
     with client.timeout(None):
         client.request("POST", "/swarm/volumes/remove", RemovalBody(name=row.name, node=row.node_id))
@@ -292,6 +305,6 @@ def remove_volumes(client: Client, args: argparse.Namespace) -> str:
     if not consent.confirm(map(_describe_deletion, rows), args):
         return "dry run: nothing was removed"
     for row in rows:
-        _remove_volume(client, row)
+        _remove_after_last_container(client, row)
     result = "\n".join(f"removed volume {row.name} on {row.node}" for row in rows)
     return consent.conclude(result, "There is no way back, except from a backup")
