@@ -64,8 +64,9 @@ class SwarmRevocations:
         async with store.watch(["api_clients"]) as watch:
             while True:
                 valid = {client.fingerprint for client in store.view().all(ApiClient)}
-                for node in store.view().all(Node) if known - valid else ():
-                    self._untold.setdefault(node.id, set()).update(known - valid)
+                if revoked := known - valid:
+                    for node in store.view().all(Node):
+                        self._untold.setdefault(node.id, set()).update(revoked)
                 known = valid
                 if self._untold:
                     await self._tell_nodes()

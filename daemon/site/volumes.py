@@ -284,7 +284,9 @@ class SiteVolumes:
         """A restored directory gives those above it files, and the next attempt would take these for their data."""
         absent = [item for item in self._items if item.place.is_directory and item.state in lacking]
         for item in self._items:
-            for outer in absent if item.place.is_directory and item.state == RESTORE else ():
+            if not item.place.is_directory or item.state != RESTORE:
+                continue
+            for outer in absent:
                 if outer.node_id == item.node_id and PurePosixPath(item.place.name).is_relative_to(outer.place.name):
                     item.state, item.message = FAILED, f"{outer.place.name} has to be there first"
 

@@ -164,7 +164,7 @@ MUTATIONS = (
     Mutation(
         name="rename-leaves-the-volume-of-a-task",
         file="cli/swarm/deploy/translate/anonymous.py",
-        old="for old in leaving if paths else ():",
+        old="for old in leaving:",
         new="for old in ():",
         loses="the anonymous volume of a service that docker stack deploy has created",
         test="tests/unit/cli/deploy/test_unknown_volumes.py::test_a_rename_keeps_the_volume_of_the_old_task[/data-labels0-1]",

@@ -283,7 +283,9 @@ async def _upload(order: BackupOrder, restic: Restic, directory: Path, contents:
 
 async def _find_repack_limit(order: BackupOrder) -> int | None:
     """A prune copies before it deletes. `headroom.guard` would end it on a tight disk, where it is needed most."""
-    for disk, _ in await _find_repository_disk(order) if order.is_default else ():
+    if not order.is_default:
+        return None
+    for disk, _ in await _find_repository_disk(order):
         if math.isfinite(spare := await headroom.measure(disk)):
             return int(max(spare, 0))
     return None

@@ -335,8 +335,10 @@ class Restic:
         try:
             await self._run_command(["check", "--quiet", *reading])
         except Damaged as damage:
+            if not damage.packs:
+                raise
             try:
-                for tag in (TAG, SITE_TAG) if damage.packs else ():
+                for tag in (TAG, SITE_TAG):
                     unmarked = [listed.id for listed in await self._list(tag) if DAMAGED not in listed.tags]
                     await self.mark_as_damaged(await self._find_users(damage.packs, unmarked), tag, damage.packs)
             except ShoalError as error:  # the damage is the result in any case

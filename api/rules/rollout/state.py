@@ -1,6 +1,6 @@
 """What `decide.py` knows of a deployment, what it observes, and what it orders. Pure.
 
-Times are in seconds, by the clock of whoever runs the loop.
+Times are in seconds, by the clock of the process that runs the loop.
 """
 
 from __future__ import annotations

@@ -181,7 +181,9 @@ class FilePhases:
 
     def report_other_images(self) -> None:
         """After the deployment, because the last lines are those that people read."""
-        for line in self._latest.describe() if self._latest is not None else ():
+        if self._latest is None:
+            return
+        for line in self._latest.describe():
             output.print_line(line)
 
     def _list_writable_copies(self, stack: Stack, history: StackHistory, current: Collection[str]) -> list[str]:

@@ -121,7 +121,9 @@ def find_abandoned(
 
     `allowed`: the volumes that the user gives up."""
     paths = {_normalize_path(mount.target) for mount in mounts_of(spec) if is_anonymous(mount)}
-    for old in leaving if paths else ():
+    if not paths:
+        return
+    for old in leaving:
         if old.spec.mode.is_job or old.spec.mode.on_each_node or replicas_of(old.spec, old) > 1:
             continue  # each of their tasks has started empty
         if not _may_be_renamed(old.spec, spec):
