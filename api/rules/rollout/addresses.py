@@ -131,7 +131,10 @@ def describe_result(response: UrlResponse, redirect_target: str = "") -> str:
 def list_renamed(name: str, before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
     """Yields the names that this address has after a change of its route's host name."""
     url, _, suffix = name.partition(" ")
-    parts = urlsplit(url)
+    try:
+        parts = urlsplit(url)
+    except ValueError:  # a stack's certificate may have recorded any name
+        return
     host = parts.hostname or ""
     old = httplabels.match(httplabels.routes(before.labels), host, f"{parts.path}/")
     for new in httplabels.routes(after.labels):

@@ -128,6 +128,11 @@ def test_a_host_name_is_compared_with_the_one_that_it_replaces(after, renamed):
     assert renamed <= terms.worked.keys() & terms.pages
 
 
+def test_a_recorded_address_that_is_no_url_stops_no_deployment():
+    evidence = Evidence(worked={"http://[": "s_web", "http://a.test": "s_web"})
+    assert terms_of({"web": routed("a.test")}, {"web": routed("b.test")}, evidence).renamed == {"http://b.test"}
+
+
 RESERVES = {"deploy": {"resources": {"reservations": {"memory": "1073741824"}}}}
 
 
