@@ -8,13 +8,10 @@ _ADVICE: Final = {
     "up": "shoal deploy",
     "down": "shoal rm STACK",
     "top": "shoal ps",
-    "stop": "shoal scale SERVICE=0",
-    "start": "shoal scale SERVICE=COUNT",
     "compose": "shoal deploy, ps, logs and exec: docker compose does not see a deployed stack",
     "config": "docker compose config to check the file, or docker config for the swarm's configs",
     "inspect": "shoal status SERVICE, or docker service inspect STACK_SERVICE",
     "cp": "shoal exec -T SERVICE -- cat PATH >FILE: docker cp reaches only the containers of one node",
-    "stats": "shoal open, which shows each service's CPU and memory: docker stats shows only one node",
 }
 """For the verbs with which a user of Compose means the project, and docker the containers of one host."""
 _DOCKER: Final = """

@@ -154,6 +154,7 @@ def _watched_attributes(item: Any) -> dict[str, str]:
         return {
             "image": item.spec.task_template.container_spec.image,
             "replicas": str(replicated.replicas) if replicated is not None else "",
+            "stopped": "true" if item.stopped_at else "",
             "updatestate": status.state if status is not None else "",
         }
     if isinstance(item, Node):

@@ -56,6 +56,13 @@ class PromoteService(Operation, frozen=True, kw_only=True):
     ref: str
 
 
+class SetStopped(Operation, frozen=True, kw_only=True):
+    """Stop a service, or start it again."""
+
+    ref: str
+    is_stopped: bool
+
+
 class RemoveService(Operation, frozen=True, kw_only=True):
     ref: str
 
@@ -370,6 +377,7 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "CreateService": (CreateService, str),
     "UpdateService": (UpdateService, None),
     "PromoteService": (PromoteService, None),
+    "SetStopped": (SetStopped, None),
     "RemoveService": (RemoveService, None),
     "CreateNetwork": (CreateNetwork, str),
     "RemoveNetwork": (RemoveNetwork, None),

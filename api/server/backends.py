@@ -102,6 +102,10 @@ class ControlBackend(Protocol):
         """Raises Conflict unless a canary waits."""
         ...
 
+    async def set_stopped(self, ref: str, *, is_stopped: bool) -> None:
+        """Raises NotSupported while a manager runs a release that would start the service again."""
+        ...
+
     async def program_warnings(self, spec: ServiceSpec) -> list[str]:
         """About labels that need a program on the managers."""
 

@@ -90,6 +90,7 @@ class Usage(NamedTuple):
 class HistoryQuery(Record, frozen=True, kw_only=True):
     timeline: TimelineQuery | None = None
     rates: RatesQuery | None = None
+    latest: bool = False
 
 
 class HistoryPage(Record, frozen=True, kw_only=True):
@@ -97,6 +98,8 @@ class HistoryPage(Record, frozen=True, kw_only=True):
     services: list[ServiceRecord] = []
     usages: dict[int, Usage] = {}
     """By the start of the step, in seconds."""
+    latest: dict[str, Usage] = {}
+    """The node's last sample, by service ID, and for the whole host under the empty name."""
 
 
 class TimelineEntryView(Api, kw_only=True):
@@ -145,4 +148,29 @@ class Rates(Api, kw_only=True):
     memory_bytes: list[float | None]
     requests_per_second: list[float | None]
     errors_per_second: list[float | None]
+    missing: list[MissingNode]
+
+
+class ServiceStats(Api, kw_only=True):
+    id: str
+    name: str
+    stopped: bool
+    running_tasks: int
+    cpus: float | None
+    """Cores. None, as for the memory: no task was measured."""
+    memory_bytes: int | None
+
+
+class NodeStats(Api, kw_only=True):
+    id: str
+    name: str
+    cpus: float | None
+    memory_bytes: int | None
+    total_cpus: float
+    total_memory_bytes: int
+
+
+class Stats(Api, kw_only=True):
+    services: list[ServiceStats]
+    nodes: list[NodeStats]
     missing: list[MissingNode]

@@ -95,6 +95,8 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     """Of a default backup, since the last snapshot or request. The next one freezes only with a wide margin."""
     served_request: int = 0
     """The last `SiteBackup.requested_at` that a default backup has answered."""
+    served_stop: int = 0
+    """The last `Service.stopped_at` that has made a backup due."""
     left_out: list[str] = []
     """As in the last `VolumeReport`."""
     copied_at: int = 0

@@ -28,6 +28,8 @@ DEFAULT_BACKUPS = 11
 """Nodes keep the limits of a default backup, and managers keep its record."""
 ISOLATION = 11
 """Nodes block the outbound traffic of a rehearsal's tasks."""
+STOPS = 11
+"""Managers keep a service stopped."""
 
 
 class Need(NamedTuple):

@@ -323,6 +323,10 @@ class Service(Record, frozen=True, kw_only=True):
     """With the label `shoal.assets`: the images that it has run, the oldest first (`manager.assets.images`)."""
     unchecked_digest: str = ""
     """Identifies a version that gets traffic whatever it responds (`manager.startup.exemptions`)."""
+    stopped_at: int = 0
+    """When a user stopped it (`manager.suspension`); 0 if it is not stopped."""
+    resumed_at: int = 0
+    """When a user last started it after a stop."""
 
 
 class Hold(enum.StrEnum):
@@ -470,6 +474,8 @@ class Task(Record, frozen=True, kw_only=True):
     """With the label `shoal.assets`: its container also gets the static files of this image."""
     listen_wait: ListenWait | None = None
     response_check: ResponseCheck | None = None
+    was_stopped: bool = False
+    """The stop of its service has ended it, so it gets a successor at the start, whatever its restart policy says."""
 
     @property
     def tcp_targets(self) -> set[int]:

@@ -73,6 +73,7 @@ class ServiceSummary(msgspec.Struct, kw_only=True, rename=docker_name, omit_defa
     have finished: `running`, `completed` or `failed`; `none` before the first. Empty for all other services."""
     run_completed: int = 0
     """The tasks of that run which have finished."""
+    stopped: bool = False
 
 
 class TaskSummary(msgspec.Struct, array_like=True):

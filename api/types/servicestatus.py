@@ -133,6 +133,8 @@ class ServiceReport(Api, kw_only=True):
     """By the ID of a pending task. None from a manager of release 0.6.0."""
     crashed_tasks: list[str] = []
     """The IDs of the tasks whose program has failed, unless their node was lost or an update is judging that."""
+    stopped_at: str = ""
+    """Empty unless `shoal stop` has stopped it."""
 
 
 class PlannedChange(Api, kw_only=True):

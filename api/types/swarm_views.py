@@ -197,6 +197,8 @@ class ServiceView(ObjectView, kw_only=True):
     """For autoscaled services."""
     pinned_image: Annotated[PinnedImageView | UnsetType, since("1.25")] = UNSET
     """For services whose image is in no registry."""
+    stopped_at: str | UnsetType = UNSET
+    """For a service that `shoal stop` has stopped."""
 
 
 class ContainerStatusView(Api, kw_only=True):

@@ -148,6 +148,8 @@ class VolumeOrders(Record, frozen=True, kw_only=True):
     """Volumes of services without a label for them. The inventory says whether the node has data in them."""
     expected: list[str] = []
     """Volumes that a slot has dropped or left on this node. The inventory says when their data is gone."""
+    reserved: dict[str, list[str]] = {}
+    """By volume, the services whose data it has. The node stores them, and does not count the volume as unused."""
     inventory_id: str = ""
     """Each leader has another one, and wants a report of the node's inventory under it."""
 

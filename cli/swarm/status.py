@@ -166,6 +166,8 @@ def _note_cell(report: ServiceReport) -> str:
 
 
 def _tasks_cell(report: ServiceReport) -> str:
+    if report.stopped_at:
+        return "stopping" if report.running_tasks else "stopped"
     if report.completed_tasks and not report.running_tasks:
         return f"{report.completed_tasks}/{max(report.desired_tasks, report.completed_tasks)} completed"
     return f"{report.running_tasks}/{report.desired_tasks}"
@@ -199,6 +201,8 @@ def format_details(report: ServiceReport) -> str:
 
 def _format_service(report: ServiceReport) -> Iterator[str]:
     yield f"{report.name} ({report.mode}), {report.running_tasks} of {report.desired_tasks} tasks running"
+    if report.stopped_at:
+        yield f"stopped since {format_time(report.stopped_at)}; shoal start {report.name} resumes it"
 
 
 def _format_rollout(report: ServiceReport) -> Iterator[str]:
@@ -242,7 +246,7 @@ def _format_scaling(report: ServiceReport) -> Iterator[str]:
     if (scaling := report.scaling) is None:
         return
     targets = ", ".join(f"{name} {percent}%" for name, percent in scaling.targets.items())
-    paused = "; paused during an update and at 0 replicas" if scaling.paused else ""
+    paused = "; paused during an update or a stop, and at 0 replicas" if scaling.paused else ""
     yield f"{scaling.min} to {scaling.max} tasks at {targets}{paused}"
     if scaling.last_change:
         yield f"last change: {format_time(scaling.last_change)}, {scaling.last_reason}"

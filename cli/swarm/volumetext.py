@@ -24,7 +24,7 @@ def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:
             volume.name,
             volume.node,
             human_size(volume.size) if volume.size >= 0 else "",
-            ",".join(volume.slots),
+            ",".join(volume.slots or volume.named_by),
             _format_backup(volume, now),
             _format_standby(volume.standby, now),
             _format_status(volume),

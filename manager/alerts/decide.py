@@ -165,6 +165,8 @@ def _why_ended(view: View, problem: Problem) -> str:
     service = view.get(Service, problem.id)
     if service is None:
         return f"{problem.name} was removed"
+    if service.stopped_at and problem.about != "volumes":
+        return f"{problem.name} was stopped"
     replicated = service.spec.mode.replicated
     # Other faults, such as those of backups, do not end with the tasks.
     if replicated is not None and replicated.replicas == 0 and problem.about in ("http", "tasks"):

@@ -163,7 +163,9 @@ def count_of(service: Service) -> int:
 
 
 def may_scale(service: Service) -> bool:
-    """Not while an update runs or is paused, nor after the service was scaled to 0, which switches it off."""
+    """Not while an update runs or is paused, nor while the service is stopped or scaled to 0."""
+    if service.stopped_at:
+        return False
     status = service.update_status
     return count_of(service) > 0 and (status is None or status.state in updatestatus.OVER)
 

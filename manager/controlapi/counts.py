@@ -12,6 +12,8 @@ def count_tasks(service: Service, tasks: Sequence[Task]) -> TaskCounts:
     mode = service.spec.mode
     present = [task for task in tasks if service.job is None or task.job_iteration == service.job.iteration]
     running = sum(task.status.state is TaskState.RUNNING and not task.unreachable for task in present)
+    if service.stopped_at:
+        return TaskCounts(running, 0, 0)
     if not mode.is_job:
         replicas = mode.replicated.replicas if mode.replicated is not None else None
         wanted = sum(task.desired_state is TaskState.RUNNING and task.wanted for task in present)

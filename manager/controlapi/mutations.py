@@ -18,7 +18,7 @@ from api.types.swarm import ServiceSpec
 from base.ids import swarm_id
 from ca.tokens import parse_token
 from manager import operations as ops
-from manager import revisions
+from manager import revisions, suspension
 from manager.autoscaler.decide import keep_replica_count
 from manager.controlapi import networks, ports, secrets, validate
 from manager.controlapi.defaults import with_defaults
@@ -65,6 +65,7 @@ class Mutations:
             ops.CreateService: self.create_service,
             ops.UpdateService: self.update_service,
             ops.PromoteService: self.promote_service,
+            ops.SetStopped: self.set_stopped,
             ops.RemoveService: self.remove_service,
             ops.CreateNetwork: self.create_network,
             ops.RemoveNetwork: self.remove_network,
@@ -139,6 +140,15 @@ class Mutations:
     async def promote_service(self, operation: ops.PromoteService) -> None:
         def change(batch: Batch) -> None:
             batch.put(revisions.promote_canary(batch.view, find_service(batch.view, operation.ref)))
+
+        await self._update_store(change)
+
+    async def set_stopped(self, operation: ops.SetStopped) -> None:
+        def change(batch: Batch) -> None:
+            service = find_service(batch.view, operation.ref)
+            transition = suspension.stop_service if operation.is_stopped else suspension.start_service
+            if (after := transition(service, batch.now)) is not service:
+                batch.put_state(after)
 
         await self._update_store(change)
 

@@ -42,7 +42,9 @@ def start_due_runs(batch: Batch) -> int | None:
     """Begin all runs that are due. Returns the time of the next run, ns; None: there is none."""
     wake_at: int | None = None
     services = [
-        service for service in batch.view.all(Service) if service.spec.labels and cron.is_labelled(service.spec.labels)
+        service
+        for service in batch.view.all(Service)
+        if service.spec.labels and cron.is_labelled(service.spec.labels) and not service.stopped_at
     ]
     program = cron.cronjob_service(batch.view.all(Service)) if services else None
     for service in services:

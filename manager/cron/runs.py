@@ -218,7 +218,7 @@ def _is_live(task: Task) -> bool:
 
 
 def next_run(service: Service, now: int) -> int | None:
-    """The next scheduled time, ns; None without a schedule."""
-    table = cron.schedule_or_none(service.spec.labels)
+    """The next scheduled time, ns; None without a schedule, and for a stopped service."""
+    table = None if service.stopped_at else cron.schedule_or_none(service.spec.labels)
     handled = service.schedule.handled_until if service.schedule is not None else service.meta.updated_at
     return table.next(max(now, handled)) if table is not None else None

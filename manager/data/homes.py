@@ -237,6 +237,8 @@ def _serves_at_home(task: Task, slot: SlotStatus, nodes: Collection[Node]) -> bo
 def _find_present_slots(service: Service, tasks: Sequence[Task]) -> set[int]:
     """The slots that are not scaled away. Scaling down leaves the task of a lost member in the history, so an orphaned
     task keeps a member's slot only while the service waits for its successor."""
+    if service.stopped_at and not tasks and replicas_of(service.spec):  # it was restored while it was stopped
+        return {number for number, slot in service.slots.items() if not slot.removed_at}
     kept = [task for task in tasks if task.desired_state < TaskState.REMOVE]
     present = {task.slot for task in kept}
     if not is_replicated(service.spec.labels):

@@ -97,6 +97,8 @@ def _why_unavailable(
 ) -> str:
     if routes[0].policy.maintenance:
         return f"the label {MAINTENANCE} is set"
+    if service.stopped_at:
+        return "the service is stopped"
     if not _has_running_task(view, service):
         return "no task is running and healthy"
     refused = _describe_refused_connections(view, service, routes, usages)

@@ -20,7 +20,7 @@ from api.types.labels import (
     VOLUMES,
 )
 from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas, written_directories
-from api.types.objects import Service
+from api.types.objects import Node, Service
 from api.types.swarm import ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL
 from base.clock import NS
@@ -131,10 +131,15 @@ def _parse_label(label: str, parse: Callable[[str], T], text: str) -> T:
         raise InvalidArgument(f"label {label}: {error.message}") from None
 
 
-def volume_names(service: Service, slot: int, template: TaskSpec | None = None) -> list[str]:
+def volume_names(
+    service: Service, slot: int, template: TaskSpec | None = None, *, node: Node | None = None
+) -> list[str]:
     """The local volumes of a slot, with templates expanded."""
     mounts = (template or service.spec.task_template).container_spec.mounts
-    known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
+    node_id, hostname = (node.id, node.shown_name) if node is not None else ("", "")
+    known = templates.make_context(
+        service_name=service.spec.name, labels=service.spec.labels, slot=slot, node_id=node_id, hostname=hostname
+    )
     names = set()
     for mount in filter(is_local_volume, mounts):
         try:

@@ -41,6 +41,7 @@ from manager.orchestrator.slots import (
     takes_each,
     with_desired_state,
 )
+from manager.orchestrator.stop import stop_tasks
 from manager.orchestrator.updater import UpdatePlan, plan_update
 from manager.replication import scaling
 from manager.spec import updatestatus
@@ -113,7 +114,11 @@ def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[in
         service = homes.record_homes(service, after, context.now, nodes)
     service = canary.promote_if_completed(service)
     plan.service = None if service is stored or service == stored else service
-    if context.start_wait and (updatestatus.is_under_way(service) or _awaits_successor(after)):
+    if (
+        context.start_wait
+        and not service.stopped_at
+        and (updatestatus.is_under_way(service) or _awaits_successor(after))
+    ):
         plan.wake(context.now + START_WAIT_POLL_NS)
     if updatestatus.is_under_way(service) and any(awaits_first_port(service, task) for task in after):
         plan.wake(context.now + FIRST_PORT_POLL_NS)
@@ -136,6 +141,9 @@ def _plan_tasks(context: Context, tasks: Sequence[Task], steady: Collection[int]
             orphans[task.id] = _mark_orphaned(task, context.now)
             plan.groups.append([orphans[task.id]])
     present = [orphans.get(task.id, task) for task in tasks]
+    if context.service.stopped_at:
+        _plan_stop(context, present, plan)
+        return plan
     if context.service.job is not None or runs.has_runs(context.service):
         _plan_run(context, present, plan)
         return plan
@@ -151,6 +159,17 @@ def _plan_tasks(context: Context, tasks: Sequence[Task], steady: Collection[int]
         _end_listen_waits(present, plan)
     _revise_response_checks(context, present, plan, has_passed=bool(steady))
     return plan
+
+
+def _plan_stop(context: Context, tasks: Sequence[Task], plan: ServicePlan) -> None:
+    """A lower count still removes its slots, because the rules for data take a slot for present until then."""
+    service, slots = context.service, slots_of(tasks)
+    surplus: list[Slot] = []
+    if service.spec.mode.replicated is not None and not runs.has_runs(service):
+        surplus = _removal_order(context, slots)[: max(len(slots) - replicas_of(service.spec), 0)]
+    removed = {task.id: task for slot in surplus for task in slot.tasks}
+    plan.groups += plan_removal(list(removed.values()))
+    plan.groups += [[task] for task in stop_tasks(context, (task for task in tasks if task.id not in removed))]
 
 
 def _end_waits_for_ports(slots: dict[str, Slot], plan: ServicePlan) -> None:

@@ -499,6 +499,8 @@ def is_settled(slot: Slot) -> bool:
     """Whether the slot's last task ended without an order, and the restart policy wants no successor; or a task that
     runs only once has ended in any way."""
     newest = slot.newest
+    if newest is not None and newest.was_stopped:
+        return False
     if newest is not None and runs_once(newest):
         return True
     if newest is None or newest.status.state not in (TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED):

@@ -52,7 +52,7 @@ def _has_independent_slots(service: Service) -> bool:
     spec = service.spec
     if spec.mode.replicated is None or service.job is not None or service.schedule is not None:
         return False
-    if is_under_way(service) or canary.promoted_spec(service) is not None:
+    if service.stopped_at or is_under_way(service) or canary.promoted_spec(service) is not None:
         return False
     return not homes.is_tracked(service) and not availability.min_available(spec.labels)
 

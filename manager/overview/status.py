@@ -91,6 +91,7 @@ def _build_service_report(view: View, stored: Service, now: int) -> ServiceRepor
         listens=bool(serving) and all(task.status.listens for task in serving),
         waits={task.id: cause for task in tasks if (cause := cause_of_task(task)) is not None},
         crashed_tasks=[task.id for task in tasks if _has_crashed(service, task)],
+        stopped_at=time_text(service.stopped_at),
     )
 
 
@@ -151,6 +152,8 @@ def _report_schedule(view: View, service: Service, tasks: Sequence[Task], now: i
     table, note = cron.schedule_or_none(labels), cron.error_of(labels)
     if SCHEDULE not in labels and (program := cron.cronjob_service(view.all(Service))) is not None:
         note = f"swarm-cronjob starts them, in service {program.spec.name}"
+    if service.stopped_at:
+        note = "the service is stopped"
     return ScheduleReport(
         times=labels.get(SCHEDULE) or labels.get(f"{cron.CRONJOB}schedule", ""),
         zone=str(table.zone) if table is not None else "",

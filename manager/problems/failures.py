@@ -215,14 +215,15 @@ def _check_overdue_run(service: Service, now: int) -> Iterator[Problem]:
     table = cron.schedule_or_none(service.spec.labels) if run is not None and not run.finished_at else None
     if run is None or table is None or table.overlap == "replace":
         return
-    missed = table.next(run.started_at)
-    if now < max(missed + TOLERANCE_NS, run.started_at + OVERDUE_MIN_NS):
+    started_at = max(run.started_at, service.resumed_at)
+    missed = table.next(started_at)
+    if now < max(missed + TOLERANCE_NS, started_at + OVERDUE_MIN_NS):
         return
     name = service.spec.name
     problem = service_problem(
         "run-overdue",
         service,
-        f"The scheduled run of {name} has not ended after {format_duration(now - run.started_at)}",
+        f"The scheduled run of {name} has not ended after {format_duration(now - started_at)}",
         f"later runs {'are skipped' if table.overlap == 'skip' else 'wait'} until it ends",
         f"see its output: shoal logs {name}. docker service update -d --force {name} replaces it",
     )

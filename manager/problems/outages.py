@@ -63,7 +63,7 @@ def is_down(view: View, service: Service, now: int) -> bool:
     """Whether the service should have a serving task and has none, however briefly. A task that has only just started
     may be the next one to crash."""
     tasks = view.tasks_of_service(service.id)
-    if failures.runs_to_end(service):
+    if failures.runs_to_end(service) or service.stopped_at:
         return False
     if any(_is_running(view, task) and now - task.status.ran_at >= STEADY_NS for task in tasks):
         return False
@@ -162,4 +162,4 @@ def _stays_without_task(view: View, service: Service, tasks: Sequence[Task], now
         return now - max(*ends, min(created)) > NO_TASK_NS
     # A global service has no task while its nodes reboot.
     will_return = replicated is None and awaits_reboot(view, service, now)
-    return now - max(ends) > (LONG_NS if will_return else NO_TASK_NS)
+    return now - max(*ends, service.resumed_at) > (LONG_NS if will_return else NO_TASK_NS)

@@ -148,7 +148,14 @@ def find_observed_problems(view: View, observations: Observations, now: int) -> 
     problems += alert_problems(view)
     problems += expiry_problems(view, now)
     problems += site_problems(view, now)
+    problems = [problem for problem in problems if not _is_muted_by_stop(view, problem)]
     return [as_warning(problem) if _is_away(view, problem, now) else problem for problem in problems]
+
+
+def _is_muted_by_stop(view: View, problem: Problem) -> bool:
+    """A stopped service is down on purpose. Only the hazards for its data remain."""
+    service = view.get(Service, problem.id) if problem.kind == "service" else None
+    return service is not None and bool(service.stopped_at) and problem.about != "volumes"
 
 
 def _is_away(view: View, problem: Problem, now: int) -> bool:
@@ -386,7 +393,7 @@ def check_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     """A paused update, tasks that fail or wait, and local volumes at risk."""
     try:
         for problem in _run_service_checks(view, service, now):
-            if view.is_site or check_of(problem) not in SUSPENDED_CHECKS:
+            if (view.is_site or check_of(problem) not in SUSPENDED_CHECKS) and not _is_muted_by_stop(view, problem):
                 yield problem
     except Exception as error:  # noqa: BLE001 - one service must not hide the problems of all others
         yield unprocessable_problem(service, repr(error))

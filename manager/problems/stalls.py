@@ -50,6 +50,7 @@ def schedule_problems(view: View, service: Service, tasks: Sequence[Task], now: 
         attempts.append(since)  # its runs end at once, without a task
     # The schedule may be newer than the last success, so one of its own runs must have had a whole period.
     first = min(attempts, default=table.next(service.schedule.handled_until))
+    since, first = max(since, service.resumed_at), max(first, service.resumed_at)
     if now > max(table.next(table.next(since)), table.next(first)) + table.delay + max(took_ns, RUN_NS):
         name = service.spec.name
         yield service_problem(

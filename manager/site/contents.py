@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -10,7 +11,7 @@ from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.types.labels import BACKUP, STACK_LABEL
 from api.types.labelstate import SlotStatus
-from api.types.objects import Meta, Node, Service, SwarmNetwork, TaskState
+from api.types.objects import Meta, Node, Service, SwarmNetwork, Task, TaskState
 from api.types.stacks import ONE_OFF_LABEL, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
 from api.types.values import StackValues
@@ -71,10 +72,18 @@ def slot_outcomes_if_finished(view: View, service: Service) -> set[TaskState]:
     tasks = sorted(view.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
     if any(task.desired_state <= TaskState.RUNNING and not task.status.state.terminal for task in tasks):
         return set()
+    if service.stopped_at and not _has_ended_before_stop(service, tasks):
+        return set()
     ended = [task for task in tasks if task.status.state in (TaskState.COMPLETE, TaskState.FAILED)]
     last = {task.node_id if service.spec.mode.on_each_node else task.slot: task for task in ended}
     # A job's earlier run may have had other slots or nodes.
     return {task.status.state for task in last.values() if task.job_iteration == ended[-1].job_iteration}
+
+
+def _has_ended_before_stop(service: Service, tasks: Sequence[Task]) -> bool:
+    """Otherwise the start runs the tasks that the stop has ended, or the spec that has been deployed since."""
+    newest = {task.slot or task.node_id: task for task in tasks}.values()
+    return all(not task.was_stopped and canary.has_template(task, service) for task in newest)
 
 
 def proven_spec(view: View, service: Service) -> ServiceSpec:
@@ -138,6 +147,7 @@ def compute_digest(view: View) -> str:
         [(receiver.id, receiver.destination) for receiver in view.all(AlertReceiver)],
         [replace(settings, meta=Meta(), heartbeat_error="") for settings in view.all(AlertSettings)],
         [revision.id for revision in view.all(StackRevision)],
+        *(service.id for service in lasting_services(view) if service.stopped_at),
         *((values.id, values.meta.version) for values in view.all(StackValues)),
     )
     return hashlib.sha256(encode(parts)).hexdigest()

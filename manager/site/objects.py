@@ -99,6 +99,7 @@ def _restore_service(old: View, new: View, service: Service, successors: Success
         newest_build=service.newest_build,
         served_digest=routed_digest_of(successors.spec(spec)),
         data=service.data,
+        stopped_at=service.stopped_at,
     )
     created = revisions.prepare_new_service(new, created, now)
     if created.schedule is None or service.schedule is None:
@@ -123,6 +124,7 @@ def _restore_slot(slot: SlotStatus) -> SlotStatus:
         repository_id=status.repository_id,
         volumes=status.volumes,
         left_out=status.left_out,
+        served_stop=status.served_stop,
     )
     return replace(slot, backup=backup)
 
@@ -177,6 +179,8 @@ def _service_notes(old: View, successors: Successors) -> Iterator[str]:
             outcome = "failed" if contents.has_failed(old, service) else "finished"
             yield f"{name} had {outcome}, and is not restored. The next deployment runs it again"
             continue
+        if service.stopped_at:
+            yield f"{name} was stopped, and stays so until shoal start {name}"
         if TaskState.FAILED in contents.slot_outcomes_if_finished(old, service):
             yield f"{name} had failed, and runs again"
         elif contents.has_finished(old, service):

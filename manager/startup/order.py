@@ -53,7 +53,9 @@ def find_wait(view: View, task: Task, now: int, is_confirmed: IsConfirmed = lamb
         if dependency.completed or (service is not None and service.spec.mode.is_job):
             wait = _wait_for_job(view, task, dependency, service)
         elif is_from_depends_on(task.labels, dependency):
-            wait = None if service is None else _wait_while_it_helps(view, task, service, now, is_confirmed)
+            if service is None or service.stopped_at:
+                continue
+            wait = _wait_while_it_helps(view, task, service, now, is_confirmed)
         else:
             wait = _wait_without_limit(view, task, dependency, service, is_confirmed)
         if wait is not None:
@@ -145,12 +147,15 @@ def _follows_planned_stop(view: View, task: Task) -> bool:
     last = max((other for other in earlier if other.node_id), key=lambda other: other.meta.created_at, default=None)
     if last is None or last.desired_state <= TaskState.RUNNING or last.unreachable or not last.status.ran_at:
         return False
-    return last.status.state in (TaskState.RUNNING, TaskState.SHUTDOWN)
+    return not last.was_stopped and last.status.state in (TaskState.RUNNING, TaskState.SHUTDOWN)
 
 
 def _wait_for(view: View, task: Task, service: Service, *, ends_unannounced: bool = False) -> Wait:
-    cycle = f", which waits for {task.service_name}" if waits_for(view, service, task.service_id) else ""
-    reason = f"{WAITING_FOR_SERVICE}{service.spec.name}{cycle}"
+    reason = f"{WAITING_FOR_SERVICE}{service.spec.name}"
+    if service.stopped_at:
+        reason += ", which is stopped"
+    elif waits_for(view, service, task.service_id):
+        reason += f", which waits for {task.service_name}"
     return Wait(reason, ends_unannounced=ends_unannounced, cause=_cause_for(service.spec.name))
 
 

@@ -18,7 +18,9 @@ def is_serving(task: Task) -> bool:
 
 def find_outage_start(tasks: Sequence[Task], now: int) -> int:
     """Returns since when none of a service's tasks serves, ns. A run of a few seconds between two crashes does not end
-    an outage."""
+    an outage, and the time for which the service was stopped is none."""
+    last_stopped = max((task.meta.created_at for task in tasks if task.was_stopped), default=-1)
+    tasks = [task for task in tasks if task.meta.created_at > last_stopped]
     ends = []
     for task in tasks:
         if task.status.state is not TaskState.RUNNING:

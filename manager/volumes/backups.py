@@ -22,6 +22,7 @@ from api.types.stacks import StackRevision
 from api.types.volumeorders import BackupOrder, Repository, VolumeReport
 from api.types.volumesets import Member, Phase, VolumeSet
 from base.clock import NS
+from manager.data.membership import may_run
 from manager.data.records import stack_of
 from manager.data.volumesets import backup_secret
 from manager.labels import backuppolicy
@@ -130,7 +131,7 @@ def plan_backups(
     selected = defaultbackups.select_slots(view, service) if is_default else []
     serving = None
     if policy is not None and is_replicated(service.spec.labels):
-        serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
+        serving = _find_current_members(view, service)
         service = _with_one_member(service, serving, policy, now)
     slots, wakes = dict(service.slots), []
     for number, slot in service.slots.items():
@@ -148,6 +149,7 @@ def plan_backups(
             status = _with_location(status, _repository_location(view, policy))
             if is_default and site is not None:
                 status = defaultbackups.with_request(view, service, number, status, site)
+            status = _after_stop(view, service, status)
             due = policy.schedule.next(status.started_at)
             if status.error and not (is_default and status.has_copied):
                 due = min(due, status.failed_at + RETRY_NS)
@@ -168,6 +170,24 @@ def plan_backups(
             slots[number] = replace(slot, backup=status)
             wakes.append(now + TASK_WAIT_NS if status.run_id else min(due, check_due or due))
     return (service if slots == service.slots else replace(service, slots=slots)), min(wakes, default=None)
+
+
+def _after_stop(view: View, service: Service, status: BackupStatus) -> BackupStatus:
+    """A backup is due at once when the tasks of a stopped service have ended, so that its last writes are safe."""
+    if not service.stopped_at or status.served_stop == service.stopped_at or status.run_id:
+        return status
+    if any(may_run(task) and not task.unreachable for task in view.tasks_of_service(service.id)):
+        return status
+    return replace(status, served_stop=service.stopped_at, started_at=0)
+
+
+def _find_current_members(view: View, service: Service) -> Collection[int]:
+    """The slots that are known to have the present data: those that serve, or that have served until the stop."""
+    tasks = view.tasks_of_service(service.id)
+    if not service.stopped_at:
+        return members.find_serving(tasks, view.by_id(Node))
+    newest = {task.slot: task for task in sorted(tasks, key=lambda task: task.meta.created_at)}
+    return [slot for slot, task in newest.items() if task.was_stopped and task.status.ran_at and not task.unreachable]
 
 
 def _with_one_member(service: Service, serving: Collection[int], policy: labels.BackupPolicy, now: int) -> Service:
@@ -199,7 +219,7 @@ def choose_requested_member(view: View, service: Service, slot: int) -> tuple[Se
     Conflict."""
     if any(other.backup is not None and other.backup.run_id for other in service.slots.values()):
         raise Conflict(f"a backup of {service.spec.name} is under way; see shoal volume ls")
-    serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
+    serving = _find_current_members(view, service)
     member = slot or member_backups.choose_member(service, serving)
     if member is None:
         raise Conflict(f"cannot back up {service.spec.name}: {NO_MEMBER}. To choose one yourself, pass --slot")
@@ -353,8 +373,10 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
             continue
         tasks = [task for task in view.tasks_of_slot(service.id, number) if task.node_id == status.node_id]
         task = next((task for task in tasks if task.status.state is TaskState.RUNNING and task.wanted), None)
+        # Nothing writes to the files of a stopped service, and no task could run the command.
+        command = "" if service.stopped_at else policy.command
         if (
-            policy.command
+            command
             and task is None
             and not status.checking
             and not service.slots[number].removed_at
@@ -375,7 +397,7 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
             repository=repository,
             owner=cluster.id if cluster is not None else "",
             keep={} if _is_in_doubt(view, status, policy) else policy.keep,
-            command=policy.command,
+            command=command,
             container_id=task.status.container_id if task is not None else "",
             max_freeze_ns=backuppolicy.max_freeze_ns(service),
             identities={

@@ -39,6 +39,7 @@ from manager.volumes import (
     orders,
     replicated,
     requests,
+    reservations,
     standby,
     transfers,
 )
@@ -132,7 +133,8 @@ class VolumeController:
             # A service without the labels may have taken the name of a set's member.
             created = change.old is None and bool(self._orders or self._inventories)
             is_watched = self._watcher.note_service_change(change.id, change.new)
-            return change.id in self._service_ids or created or is_watched
+            has_volumes = any(map(reservations.has_volumes, filter(None, (change.old, change.new))))
+            return change.id in self._service_ids or created or is_watched or has_volumes
         return change.table == "volumesets" or bool(self._service_ids or self._orders or self._inventories)
 
     def _list_services(self, view: View) -> list[Service]:

@@ -19,6 +19,7 @@ from manager.spec.logins import earlier_login_for, login_for
 from manager.spec.peers import address_of
 from manager.store.view import View
 from manager.volumes import backups, identity, standby, transfers
+from manager.volumes.reservations import reservations_by_node
 from manager.volumes.targets import is_intact
 
 Orders = defaultdict[str, VolumeOrders]
@@ -40,6 +41,8 @@ def orders_by_node(view: View, services: Iterable[Service], inventories: identit
     for node_id, inventory in inventories.items():
         if released := identity.find_released_volumes(view, inventory):
             orders[node_id].released.extend(released)
+    for node_id, reserved in reservations_by_node(view).items():
+        orders[node_id].reserved.update(reserved)
     for node_id, order in backups.serialize_orders(view, services, now):
         orders[node_id].backups.append(order)
     return orders

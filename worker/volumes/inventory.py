@@ -64,6 +64,9 @@ class InventoryReporter:
             for record in filter(None, map(store.find, order.identities)):
                 if (claim := claim_for(record, order)) != record.claim:
                     await store.set_claim(record, claim)
+        for record in store.all():
+            if (services := tuple(orders.reserved.get(record.name, ()))) != record.services:
+                await store.set_services(record.name, services)
 
     async def _take_inventory(self, orders: VolumeOrders) -> Inventory:
         store, named = self._local.store, {name for order in orders.claims for name in order.volumes}

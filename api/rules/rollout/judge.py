@@ -29,6 +29,8 @@ _ENDED: Final = ("complete", "failed", "rejected")
 
 def judge(change: ProgressRequest, report: ServiceReport, all_tasks: Sequence[TaskView]) -> Progress:
     """`all_tasks`: the service's, the oldest first. Raises InvalidArgument for a malformed template."""
+    if report.stopped_at:
+        return Progress(phase=Phase.DONE, text="stopped")
     tasks = [task for task in all_tasks if (task.job_iteration or None) == change.iteration]
     excused = {} if change.baseline is None else excuses.find_excused_slots(change.baseline, report, tasks)
     rollout = _Rollout(change, report, tasks, excused)

@@ -129,6 +129,9 @@ FIELDS: Final[dict[str, Fields]] = {
     "peers.MissingNode": Fields("Node", Reason=mask_error),
     "history.Rates": Fields("Start StepSeconds CPUs MemoryBytes RequestsPerSecond ErrorsPerSecond Missing"),
     "history.ServiceHistory": Fields("ID Name Removed LastEntry Failures Exits FirstFailure LastFailure"),
+    "history.NodeStats": Fields("ID Name CPUs MemoryBytes TotalCPUs TotalMemoryBytes"),
+    "history.ServiceStats": Fields("ID Name Stopped RunningTasks CPUs MemoryBytes"),
+    "history.Stats": Fields("Services Nodes Missing"),
     "history.Timeline": Fields("Entries More Services Missing"),
     "history.TimelineEntryView": Fields(
         "Time Kind Type ID Name Action Severity TaskID NodeID ExitCode Ongoing Ended",
@@ -187,7 +190,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "overview.PortSummary": Fields("published target protocol mode"),
     "overview.ServiceSummary": Fields(
         "ID Name Image Stack Mode Replicas UpdateState UpdateDone UpdateOf NanoCPUs MemoryBytes Ports Urls CanaryTasks "
-        "Scheduled RunState RunCompleted Priorities",
+        "Scheduled RunState RunCompleted Priorities Stopped",
         UpdateMessage=own_text,
     ),
     "overview.TaskSummary": Fields("id service_id node_id slot state desired since", reason=mask_error),
@@ -225,7 +228,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "servicestatus.ScheduleReport": Fields("Times Zone Overlap NextRun LastRun Queued LastSkipped Note"),
     "servicestatus.ServiceReport": Fields(
         "ID Name Mode RunningTasks DesiredTasks Rollout Canary Schedule Scaling Volumes Waiting Leaving "
-        "CompletedTasks Problems Http HasServed AwaitedNodes Listens Waits CrashedTasks"
+        "CompletedTasks Problems Http HasServed AwaitedNodes Listens Waits CrashedTasks StoppedAt"
     ),
     "servicestatus.VolumesReport": Fields("Policy Homes MinServing ServingNodes"),
     "servicestatus.WaitReport": Fields(
@@ -342,7 +345,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "swarm_views.ServiceStatusView": Fields("RunningTasks DesiredTasks CompletedTasks"),
     "swarm_views.ServiceView": Fields(
         "ID Version CreatedAt UpdatedAt Endpoint UpdateStatus ServiceStatus JobStatus Waiting NextRun LastScaling "
-        "PinnedImage",
+        "PinnedImage StoppedAt",
         Spec=ServiceSpec,
         PreviousSpec=ServiceSpec,
     ),

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from api.types.container import ContainerInspect, ContainerSummary
 from api.types.event import EventMessage
-from api.types.history import Rates, Timeline
+from api.types.history import Rates, Stats, Timeline
 from api.types.httpproxy import HttpReport
 from api.types.image import ImageInspect, ImageSummary
 from api.types.network import Network
@@ -72,6 +72,7 @@ READERS: Final[dict[str, Readable]] = {
     "GET /swarm/logs/search": Unfiltered(searches=True),
     "GET /swarm/picture": JsonLines(OverviewMessage),
     "GET /swarm/rates": Json(Rates),
+    "GET /swarm/stats": Json(Stats),
     "GET /swarm/site": Json(SiteReport),
     "GET /swarm/stacks/{name}/revisions": Json(StackHistory),
     "GET /swarm/status": Json(list[ServiceReport]),
@@ -234,6 +235,8 @@ AUDITED: Final[dict[str, str]] = {
     "POST /secrets/{id}/update": "secret.update",
     "POST /services/create": "service.create",
     "POST /services/{id}/promote": "service.promote",
+    "POST /services/{id}/stop": "service.stop",
+    "POST /services/{id}/start": "service.start",
     "POST /services/{id}/update": "service.update",
     "POST /swarm/access/{name}": "access.add",
     "POST /swarm/access/{name}/grants": "access.update",

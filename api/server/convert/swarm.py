@@ -195,6 +195,7 @@ def service_view(
         next_run=UNSET if next_run is None else rfc3339nano(next_run),
         last_scaling=UNSET if service.last_scaling is None else _scaling_view(service.last_scaling),
         pinned_image=UNSET if pin is None else PinnedImageView(id=pin.id, node_id=pin.node_id),
+        stopped_at=rfc3339nano(service.stopped_at) if service.stopped_at else UNSET,
     )
 
 

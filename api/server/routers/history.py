@@ -17,7 +17,7 @@ from api.server.http import Route, is_admin, query_flag, query_integer, query_te
 from api.server.queries import parse_timestamp
 from api.server.requestkeys import VISIBLE_RUNS
 from api.server.streams import send_all
-from api.types.history import ENTRIES_MAX, KINDS, Rates, Timeline, TimelineQuery
+from api.types.history import ENTRIES_MAX, KINDS, Rates, Stats, Timeline, TimelineQuery
 from api.types.logsearch import LogSearch, LogSearchMessage
 
 PATTERN_MAX: Final = 1000
@@ -31,6 +31,8 @@ class HistoryBackend(Protocol):
     async def fetch_timeline(self, query: TimelineQuery) -> Timeline: ...
 
     async def rates(self, *, service: str, node: str, since_ns: int) -> Rates: ...
+
+    async def stats(self) -> Stats: ...
 
 
 def routes(backend: ClusterBackend, logs: LogSearchBackend, history: HistoryBackend) -> list[Route]:
@@ -54,9 +56,14 @@ def routes(backend: ClusterBackend, logs: LogSearchBackend, history: HistoryBack
             raise InvalidArgument("one of service and node is required")
         return reply(request, await history.rates(service=service, node=node, since_ns=_query_time(request, "since")))
 
+    async def stats(request: web.Request) -> web.StreamResponse:
+        backend.control()
+        return reply(request, await history.stats())
+
     return [
         Route("GET", "/swarm/logs/search", search_logs),
         Route("GET", "/swarm/rates", rates),
+        Route("GET", "/swarm/stats", stats),
         Route("GET", "/swarm/timeline", timeline),
     ]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from functools import partial
 from typing import Protocol
 
 import msgspec
@@ -73,6 +74,13 @@ def _command_id_of(request: web.Request) -> str:
 async def warnings_of(control: ControlBackend, spec: ServiceSpec, more: Sequence[str] = ()) -> list[str] | None:
     of_labels = [*control.warnings(spec), *await control.program_warnings(spec)]
     return [*filter(None, [start_first_warning(spec)]), *of_labels, *more] or None
+
+
+def _stop_warnings(service: Service) -> list[str]:
+    if not service.stopped_at:
+        return []
+    name = service.spec.name
+    return [f"{name} is stopped, so it gets no tasks, and a wait for them lasts until you run shoal start {name}"]
 
 
 def _canary_warnings(service: Service) -> list[str]:
@@ -188,6 +196,8 @@ def routes(backend: ClusterBackend, networks: ServiceNetworks, images: ImagePinn
             if back:
                 restored = await control.get_service(before.id)
                 return reply(request, ServiceUpdated(warnings=_rollback_warnings(before, restored.spec)))
+            if request.headers.get("User-Agent", "").startswith(DOCKER_CLI):
+                warnings = [*warnings, *_stop_warnings(before)]
             if from_cli:
                 warnings = [*warnings, *_canary_warnings(await control.get_service(before.id))]
             return reply(request, ServiceUpdated(warnings=await warnings_of(control, spec, warnings)))
@@ -197,6 +207,10 @@ def routes(backend: ClusterBackend, networks: ServiceNetworks, images: ImagePinn
         await backend.control().promote_service(request.match_info["id"])
         return empty_response(200)
 
+    async def set_stopped(request: web.Request, *, is_stopped: bool) -> web.StreamResponse:
+        await backend.control().set_stopped(request.match_info["id"], is_stopped=is_stopped)
+        return empty_response(200)
+
     return [
         Route("GET", "/services", list_services),
         Route("POST", "/services/create", create),
@@ -204,4 +218,6 @@ def routes(backend: ClusterBackend, networks: ServiceNetworks, images: ImagePinn
         Route("DELETE", "/services/{id}", remove),
         Route("POST", "/services/{id}/update", update),
         Route("POST", "/services/{id}/promote", promote),
+        Route("POST", "/services/{id}/stop", partial(set_stopped, is_stopped=True)),
+        Route("POST", "/services/{id}/start", partial(set_stopped, is_stopped=False)),
     ]

@@ -152,7 +152,10 @@ class Deployment:
         if not isinstance(verdict, LiveButBroken):
             output.warn(*driver.rollout.list_warnings())
         if not self._options.detach:
-            rows = summary.report(self._client, plan.stack, plan.changed, waits=not driver.state.terms.checked)
+            rows = summary.report(
+                self._client, plan.stack, plan.changed - plan.stopped, waits=not driver.state.terms.checked
+            )
+        rows += summary.list_idle(plan)
         rows += [(withdrawal.subject, f"is no longer {withdrawal.what}") for withdrawal in self.planner.withdrawals]
         result = ResultBody(
             result=Result.SUBMITTED if self._options.detach else Result.SUCCEEDED,

@@ -10,6 +10,7 @@ from functools import cache, partial
 from msgspec.structs import replace
 
 from api.client.client import Client
+from api.errors import Conflict
 from api.rules import accesscontrol
 from api.types.labels import SCHEDULE
 from api.types.network import Network
@@ -94,6 +95,8 @@ class FilePhases:
         client, info = self._client, self._info
         with client.read_ahead([partial(services_of, client, name), partial(versioning_of, client, info, name)]):
             self._before_build = current = services_of(client, name)
+            if current and all(service.is_stopped for service in current.values()):
+                raise Conflict(f"nothing was deployed, because {name} is stopped. Run shoal start {name} first")
             workstation = describe_workstation(client, self._project, info, name, current, history, self._options)
         stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._options)
         for service in stack.services:

@@ -31,6 +31,7 @@ class Deployed(msgspec.Struct, frozen=True):
     previous_spec: ServiceSpec | None = None
     is_pinned: bool = False
     """Its tasks run a manager's build, and not a registry's image."""
+    is_stopped: bool = False
 
     @property
     def was_rolled_back_by_swarm(self) -> bool:
@@ -50,7 +51,9 @@ def to_deployed(view: ServiceView) -> Deployed:
     previous = None if view.previous_spec is msgspec.UNSET else _decode_spec(view.previous_spec)
     state = view.update_status.state if view.update_status else ""
     is_pinned = view.pinned_image is not msgspec.UNSET
-    return Deployed(view.id, view.version.index, _decode_spec(view.spec), state, previous, is_pinned)
+    return Deployed(
+        view.id, view.version.index, _decode_spec(view.spec), state, previous, is_pinned, bool(view.stopped_at)
+    )
 
 
 def _decode_spec(spec: object) -> ServiceSpec:

@@ -25,6 +25,7 @@ ERROR_MAX = 100
 class StackRow(Api, kw_only=True):
     name: str
     services: int = 0
+    stopped_services: int = 0
     running_tasks: int = 0
     desired_tasks: int = 0
     urls: list[str] = []
@@ -57,6 +58,7 @@ def list_stacks(words: Sequence[str]) -> str:
         if row is None or report.id in one_offs:
             continue
         row.services += 1
+        row.stopped_services += bool(report.stopped_at)
         if not report.mode.endswith("job"):  # a job that has ended is not missing
             row.running_tasks += report.running_tasks
             row.desired_tasks += report.desired_tasks
@@ -66,11 +68,15 @@ def list_stacks(words: Sequence[str]) -> str:
         return output.as_json(list(rows.values()))
     if not rows:
         return "the swarm has no stacks: shoal deploy creates one"
-    cells = [
-        (row.name, str(row.services), f"{row.running_tasks}/{row.desired_tasks}", " ".join(row.urls))
-        for row in rows.values()
-    ]
+    cells = [(row.name, str(row.services), _format_tasks(row), " ".join(row.urls)) for row in rows.values()]
     return output.format_table([("STACK", "SERVICES", "TASKS", "URL"), *cells])
+
+
+def _format_tasks(row: StackRow) -> str:
+    counts = f"{row.running_tasks}/{row.desired_tasks}"
+    if not row.stopped_services:
+        return counts
+    return "stopped" if row.stopped_services == row.services else f"{counts}, {row.stopped_services} stopped"
 
 
 def list_tasks(words: Sequence[str]) -> str:

@@ -14,16 +14,13 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, OutOfSequence
-from api.rules.rollout.decide import UNSCHEDULABLE_S
 from api.rules.rollout.templates import is_same_template
 from api.types.dataplan import DataRequest, RefusalCode
 from api.types.labels import CANARY, SCHEDULE, STACK_LABEL
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport
-from api.types.swarm import MONITOR_NS
 from api.types.swarm_views import ServiceUpdated, ServiceView
 from api.types.volumeviews import TransferBody, TransferView
-from base.clock import NS
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
 from cli.progress import Progress as Display
@@ -36,6 +33,7 @@ from cli.swarm.deploy.apply.handover import nodes_that_report
 from cli.swarm.deploy.model import ONE_OFF
 from cli.swarm.deploy.plan import dataplan
 from cli.swarm.deploy.progress import read_progress, read_state
+from cli.swarm.stacks.waiting import Change, monitor_s_of, wait_for_changes
 
 TIMEOUT_S: Final = 600
 TRIES: Final = 10
@@ -119,6 +117,14 @@ def restart(words: Sequence[str]) -> str:
     with connect(args, changes=True) as client:
         names = [project.full_name(client, name) for name in args.names or [None]]
         services = {service.spec["Name"]: service for name in names for service in services_named(client, name)}
+        if stopped := sorted(name for name, service in services.items() if service.stopped_at):
+            if len(stopped) == len(services):
+                raise InvalidArgument(
+                    f"nothing was restarted, because that does not resume a stopped service. Run shoal start "
+                    f"{' '.join(names)}"
+                )
+            output.note(f"not restarted, because they are stopped: {', '.join(stopped)}")
+            services = {name: service for name, service in services.items() if name not in stopped}
         skipped = sorted(name for name, service in services.items() if _runs_once(service.spec))
         if len(skipped) == len(services):
             raise InvalidArgument(
@@ -234,36 +240,15 @@ def _wait_for_updates(client: Client, sent: Mapping[str, _Sent], args: argparse.
     """Raises InvalidArgument with the reason of each service that has failed, or is not ready in time."""
     if args.detach:
         return "submitted; shoal status shows the progress"
-    poll, width = Poll(args.timeout), max(map(len, sent))
-    states = dict.fromkeys(sent, Progress(phase=Phase.WORKING, text=""))
-    since = dict.fromkeys(sent, 0.0)
+    changes = {
+        name: Change(partial(_read_progress, client, update), monitor_s_of(update.spec))
+        for name, update in sent.items()
+    }
     with Display(sys.stdout) as display:
-        while True:
-            waiting, failed = [], []
-            for name, update in sent.items():
-                state = call_with_retries(partial(_read_progress, client, update))
-                watch_s = state.extra_watch_s
-                now = poll.elapsed_s
-                poll.extend(watch_s)
-                if (state.phase, state.fresh) != (states[name].phase, states[name].fresh):
-                    since[name] = now
-                states[name] = state
-                is_stuck = state.phase is Phase.UNSCHEDULABLE and now - since[name] > UNSCHEDULABLE_S + watch_s
-                # A new task that crashes at once must not count as running.
-                is_done = state.phase is Phase.DONE and (not state.fresh or now - since[name] >= _monitor_s(update))
-                if state.phase is Phase.FAILED or is_stuck:
-                    failed.append(name)
-                elif not is_done:
-                    waiting.append(name)
-                display.show(f"{name:<{width}}  {state.text}", name, done=is_done)
-            if not waiting or poll.expired:
-                break
-            poll.pause()
-    if failed or waiting:
+        failed, late = wait_for_changes(changes, Poll(args.timeout), display)
+    if failed or late:
         what = f"not {verb}" if failed else f"not {verb} after {args.timeout} s; that continues in the background"
-        raise InvalidArgument(
-            "\n".join([f"{what}:", *(_format_reason(name, states[name]) for name in (*failed, *waiting))])
-        )
+        raise InvalidArgument("\n".join([f"{what}:", *failed, *late]))
     return f"{verb} {', '.join(sent)}"
 
 
@@ -280,6 +265,9 @@ def _read_progress(client: Client, update: _Sent) -> Progress:
         is_superseded = stored["Mode"] != update.spec["Mode"]
     if is_superseded and state.phase is not Phase.FAILED:
         return Progress(phase=Phase.FAILED, text="another command has changed it since")
+    if view.stopped_at:
+        text = f"is stopped, and gets the change with shoal start {stored['Name']}"
+        return replace(state, text=text)
     if state.phase is not Phase.DONE:
         if not update.replaces_tasks and _waits_for_paused_update(client, view):
             text = "has the new count, but its update is paused, so old tasks stay. Roll it back, or deploy a fix"
@@ -302,14 +290,3 @@ def _waits_for_paused_update(client: Client, view: ServiceView) -> bool:
     if len({task.slot for task in kept}) > view.spec["Mode"]["Replicated"].get("Replicas", 1):
         return False  # the old tasks may be those that go
     return any(not is_same_template(view.spec["TaskTemplate"], task.spec) for task in kept)
-
-
-def _monitor_s(update: _Sent) -> float:
-    config = update.spec.get("UpdateConfig") or {}
-    return int(config.get("Monitor") or MONITOR_NS) / NS
-
-
-def _format_reason(name: str, state: Progress) -> str:
-    error = state.task.status.err if state.task is not None else ""
-    reason = f" ({error})" if error and error not in state.text else ""
-    return f"  {name}: {state.text}{reason}. See shoal logs {name}"

@@ -347,6 +347,8 @@ RULES: Final[dict[str, Rule]] = {
     "POST /secrets/{id}/update": leave_to_leader,
     "POST /services/create": leave_to_leader,
     "POST /services/{id}/promote": leave_to_leader,
+    "POST /services/{id}/stop": leave_to_leader,
+    "POST /services/{id}/start": leave_to_leader,
     "POST /swarm/plan": _authorize_plan,
     "POST /swarm/stacks/{name}/lock": leave_to_leader,
     "POST /swarm/stacks/{name}/result": leave_to_leader,

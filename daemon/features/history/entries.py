@@ -181,6 +181,8 @@ def _events_of_service(old: Service, new: Service) -> Iterator[_Event]:
     elif changes and not (cron.is_labelled(new.spec.labels) and changes in ("ForceUpdate", "ForceUpdate, Mode")):
         is_canary = canary.promoted_spec(new) is not None and old.spec.task_template != new.spec.task_template
         yield "update", "canary deployed" if is_canary else "updated", f"changed {changes}", ""
+    if old.stopped_at != new.stopped_at:
+        yield ("stop", "stopped", "", "") if new.stopped_at else ("start", "started", "", "")
     promoted = canary.promoted_spec(old)
     if promoted and canary.promoted_spec(new) is None and new.spec.task_template == old.spec.task_template:
         yield "promote", "canary promoted", "", ""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from api.errors import NotFound
-from api.types.history import HISTORY_SERVICE, HistoryPage, HistoryQuery, Rates, Timeline, TimelineQuery
+from api.types.history import HISTORY_SERVICE, HistoryPage, HistoryQuery, Rates, Stats, Timeline, TimelineQuery
 from api.types.objects import Node, Service
 from api.types.peers import MissingNode
 from base.clock import NS, Clock
@@ -81,6 +81,14 @@ class SwarmHistory:
         query = usage.query_of(service_id, since_ns // NS or now_s - DEFAULT_RATES_S, now_s)
         pages, missing = await self._ask_all(nodes, asked, HistoryQuery(rates=query))
         return merge.compute_rates([page.usages for page in pages], query, now_s, missing)
+
+    async def stats(self) -> Stats:
+        from daemon.features.history.stats import compute_stats  # a host without a swarm does not load the manager
+
+        nodes, query = self._service.require_nodes(), HistoryQuery(latest=True)
+        responses = await ask_all(nodes.view.all(Node), lambda node: self._query_node(nodes, node, query))
+        samples = {node.id: page.latest for node, page in responses.results}
+        return compute_stats(nodes.view, samples, responses.missing_nodes())
 
     async def _service_id(self, nodes: Nodes, ref: str) -> str:
         if (service := nodes.view.get(Service, ref) or nodes.view.service_named(ref)) is not None:

@@ -51,6 +51,7 @@ class HistoryStore:
         self._entries = deque[TimelineEntry](maxlen=PENDING_MAX)
         self._events = deque[EventMessage](maxlen=PENDING_MAX)
         self._samples = deque[tuple[int, Mapping[str, Usage]]](maxlen=SAMPLES_MAX)
+        self._latest: dict[str, Usage] = {}
         self._untrimmed = 0
         self._added = asyncio.Event()
         self._writing = asyncio.Lock()
@@ -69,6 +70,7 @@ class HistoryStore:
 
     def add_sample(self, second: int, usages: Mapping[str, Usage]) -> None:
         self._samples.append((second, usages))
+        self._latest = dict(usages)
 
     async def run(self) -> None:
         """Writes and trims until cancelled."""
@@ -112,6 +114,8 @@ class HistoryStore:
 
     async def read(self, query: HistoryQuery) -> HistoryPage:
         """Raises Internal."""
+        if query.latest:
+            return HistoryPage(latest=self._latest)
 
         def read(database: Database) -> HistoryPage:
             timeline, rates = query.timeline, query.rates

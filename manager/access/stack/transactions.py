@@ -67,7 +67,7 @@ def check_request(owner: Ownership, operation: ops.Operation, images: Collection
             # Otherwise the client could replace its configs and mounts, and wait for an administrator to bring it back.
             needs = specs.needs_of_tasks(owner, specs.specs_of_tasks(owner, service))
             owner.scope.require(f"the removal of service {service.spec.name}", needs)
-        case ops.PromoteService():
+        case ops.PromoteService() | ops.SetStopped():
             spec = find_service(view, operation.ref).spec
             owner.require_stack(stack_of(spec.labels))
             owner.scope.require(f"service {spec.name}", needs_of(owner, spec))

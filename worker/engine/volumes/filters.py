@@ -22,7 +22,7 @@ def make_matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[VolumeRecord
             matches_text(filters["name"], record.name) if filters.get("name") else True,
             any(value in record.driver for value in filters["driver"]) if filters.get("driver") else True,
             matches_labels(filters.get("label", ()), record.all_labels),
-            dangling in (None, not record.holders),
+            dangling in (None, not record.holders and not record.has_service_data),
         )
         return all(tests)
 

@@ -28,6 +28,12 @@ class VolumeRecord(Record, kw_only=True, frozen=True):
     generation: int = 0
     """Tells copies of one volume apart (`api.types.volumesets`); 0 for a volume that was created here."""
     claim: Claim | None = None
+    services: tuple[str, ...] = ()
+    """Those that mount it, as the leader has last said. They may have no container now."""
+
+    @property
+    def has_service_data(self) -> bool:
+        return bool(self.services) or (self.claim is not None and self.claim.in_use)
 
     @property
     def identity(self) -> VolumeIdentity:

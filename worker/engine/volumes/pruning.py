@@ -37,7 +37,7 @@ class VolumePruning(msgspec.Struct, frozen=True):
     def may_remove(self, record: VolumeRecord) -> bool:
         """Whether the volume may be removed, if unused."""
         labels = record.all_labels
-        if (record.claim is not None and record.claim.in_use) or OLD_COPY_LABEL in labels:
+        if record.has_service_data or OLD_COPY_LABEL in labels:
             return False  # the data of a service, or a copy that may be its last one
         return (
             is_plain_directory(record)

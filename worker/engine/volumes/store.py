@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError, Unavailable
@@ -371,6 +372,11 @@ class VolumeStore:
             if (known := self._volumes.get(record.name)) is not None and known.identity == record.identity:
                 await self._save(replace(known, claim=claim))
 
+    async def set_services(self, name: str, services: tuple[str, ...]) -> None:
+        async with self._locks.of(name):
+            if (known := self._volumes.get(name)) is not None:
+                await self._save(replace(known, services=services))
+
     def mount_count(self, names: Collection[str]) -> int:
         """Grows whenever a container, or `docker cp`, mounts one of the volumes."""
         return sum(self._mount_counts[name] for name in names)
@@ -462,6 +468,7 @@ class VolumeStore:
             options=record.options or None,
             scope=record.scope,
             created_at=rfc3339nano(record.created_ns // NS * NS),  # whole seconds, as with dockerd
+            status={"Services": list(record.services)} if record.services and not record.holders else UNSET,
         )
 
     async def list(self, filters: Mapping[str, Sequence[str]]) -> VolumeList:
@@ -496,7 +503,7 @@ class VolumeStore:
             users = sorted(set(map(_container_of, (*record.holders, *self._mounted.get(name, ())))))
             if users:
                 raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]")
-            if keep_claimed and record.claim is not None and record.claim.in_use:
+            if keep_claimed and record.has_service_data:
                 raise Conflict(f"remove {name}: volume has the data of a service")
             if record.local:
                 await self._remove_local(name)
@@ -578,7 +585,7 @@ class VolumeStore:
         sizes = await asyncio.gather(*map(self._measure_size, records))
         volumes = [self._to_api_volume(record) for record in records]
         for volume, record, size in zip(volumes, records, sizes, strict=True):
-            volume.usage_data = VolumeUsage(ref_count=len(record.holders), size=size)
+            volume.usage_data = VolumeUsage(ref_count=len(record.holders) or int(record.has_service_data), size=size)
         return volumes
 
     async def _measure_size(self, record: VolumeRecord) -> int:

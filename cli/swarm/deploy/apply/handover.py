@@ -19,7 +19,7 @@ from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.model import mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of, services_of
 
-_ACTIVE: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")
+ACTIVE: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")
 
 
 def wait_for_removed_writers(client: Client, sources: Collection[str], timeout_s: float) -> None:
@@ -63,7 +63,7 @@ def unfinished_giver(client: Client, stack: str, givers: Mapping[str, Collection
 def _writing_task(client: Client, service: Deployed, sources: Collection[str]) -> str:
     """Its ID; empty if there is none."""
     tasks = call_with_retries(partial(tasks_of, client, service.id))
-    writers = [task for task in tasks if task.status.state in _ACTIVE and _writes_to_sources(task, sources)]
+    writers = [task for task in tasks if task.status.state in ACTIVE and _writes_to_sources(task, sources)]
     nodes = call_with_retries(partial(nodes_that_report, client)) if writers else set()
     return next((task.id for task in writers if task.node_id in nodes), "")
 
@@ -96,7 +96,7 @@ def has_started(client: Client, successor: str, stack: str, sources: Collection[
 
 def _removed_writers(client: Client, sources: Collection[str]) -> list[str]:
     tasks = client.get("/tasks", list[TaskView], filters={"volume": sorted(sources)})
-    writers = [task for task in tasks if task.status.state in _ACTIVE and _writes_to_sources(task, sources)]
+    writers = [task for task in tasks if task.status.state in ACTIVE and _writes_to_sources(task, sources)]
     if not writers:
         return []
     services = {service.id: service for service in client.get("/services", list[ServiceView])}

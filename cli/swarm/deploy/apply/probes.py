@@ -98,7 +98,7 @@ class Prober:
         if all(address.works for address in addresses):
             return addresses
         report = read_report(self._client, spec.name)
-        if not replicas_of(spec, None) or _has_canary(report):
+        if not replicas_of(spec, None) or report.stopped_at or _has_canary(report):
             return [replace(address, is_off_on_purpose=True) for address in addresses]
         return [replace(address, certificate=_find_certificate(address, report)) for address in addresses]
 

@@ -28,6 +28,8 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply import stops
 from cli.swarm.deploy.model import Stack, mounts_of
+from cli.swarm.deploy.plan.plan import Plan
+from cli.swarm.deploy.plan.replacement import is_periodic_or_job
 from cli.swarm.deploy.swarm import replicas_of
 
 _FAILED: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE)
@@ -79,6 +81,18 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, waits: boo
         if ports or proxy_ports:
             rows += [("firewall", line) for line in firewalls.describe_nodes(read_firewalls())]
     return rows
+
+
+def list_idle(plan: Plan) -> Iterator[Row]:
+    """The services that the deployment leaves without tasks, also those that it has not selected."""
+    specs = {name: service.spec for name, service in plan.current.items() if name not in plan.removed_names}
+    specs |= {service.spec.name: plan.spec(service) for service in plan.stack.services}
+    stopped = plan.stopped
+    for name, spec in sorted(specs.items()):
+        if name in stopped:
+            yield name, f"is stopped; shoal start {name} resumes it"
+        elif not replicas_of(spec, None) and not is_periodic_or_job(spec):
+            yield name, f"has 0 replicas; shoal scale {name}=1 starts one"
 
 
 def _name_port_of(url: str) -> str:

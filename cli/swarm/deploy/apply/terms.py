@@ -136,13 +136,13 @@ class Scope:
     def _list_stopped(self) -> Iterator[str]:
         for name, spec in self._specs.items():
             before = self._plan.current.get(name)
-            was_running = before is not None and replicas_of(before.spec, None)
+            was_running = before is not None and not before.is_stopped and replicas_of(before.spec, None)
             if was_running and not replicas_of(spec, before) and not is_periodic_or_job(spec):
                 yield name
 
     def _is_suspect(self, spec: ServiceSpec) -> bool:
         before = self._plan.current.get(spec.name)
-        if is_periodic_or_job(spec) or not replicas_of(spec, before):
+        if is_periodic_or_job(spec) or not replicas_of(spec, before) or (before is not None and before.is_stopped):
             return False
         has_other_routes = before is not None and httplabels.routes(before.spec.labels) != httplabels.routes(
             spec.labels

@@ -163,6 +163,8 @@ class Comparison:
         service = self._get_service(result.name)
         if result.before is None:
             return list(plantext.describe_new_service(service, self._get_nodes(), show_values=show_values))
+        if result.name in self.draft.stopped:
+            return ["    it stays stopped, and gets this change with shoal start"]
         if not result.effect:
             return []
         nodes = self._get_nodes() if service.spec.mode.on_each_node else []
@@ -185,7 +187,7 @@ class Comparison:
             return []
         spec = self.draft.spec(self._get_service(result.name))
         is_idle = spec.mode.global_ is not None or SCHEDULE in spec.labels or not replicas_of(spec, None)
-        if is_idle or not self.stack.is_awaited:
+        if is_idle or result.name in self.draft.stopped or not self.stack.is_awaited:
             self.notes.append(f"{result.name}: {result.no_node}")
             return []
         return [f"cannot run service {result.name}: {result.no_node}"]

@@ -48,6 +48,11 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     def removed_names(self) -> list[str]:
         return [*self.removed_first, *self.removed_last]
 
+    @property
+    def stopped(self) -> set[str]:
+        """They get their new specs, and no tasks."""
+        return {name for name, service in self.current.items() if service.is_stopped}
+
     def changed_specs(self) -> list[ServiceSpec]:
         return [self.spec(service) for service in self.stack.services if service.spec.name in self.changed]
 
