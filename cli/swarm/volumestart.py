@@ -72,6 +72,8 @@ def onward_move(client: Client, service: str, transfer: TransferView) -> str:
 
 
 def _tasks_on_volumes(client: Client, service: ServiceView, transfer: TransferView) -> list[TaskView]:
+    if service.stopped_at:
+        return []
     tasks = [task for task in call_with_retries(lambda: tasks_of(client, service.id)) if task.desired_state != "remove"]
     replicas = (service.spec.get("Mode", {}).get("Replicated") or {}).get("Replicas")
     if replicas is not None:

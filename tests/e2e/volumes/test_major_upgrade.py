@@ -98,6 +98,7 @@ def test_the_recipe_keeps_all_rows_also_after_a_failed_attempt(tmp_path):
         (project / "dump.sql").write_text(complete)
         shell(load)
         assert query("SELECT count(*) FROM entries") == "500"
+        assert shell("docker service ls --filter name=shop_web --format '{{.Replicas}}'").strip() == "1/1"
         assert query("SHOW data_directory") == "/var/lib/postgresql/18/docker"
         assert "has no backup" in shell("shoal volume restore shop_db --replace --yes", succeeds=False)
         assert "--return-to-data=shop_data" in shell("shoal deploy shop -f compose-17.yaml", succeeds=False)

@@ -42,6 +42,10 @@ class Observer(logging.Handler):
         self.start_watchers = []
         """Functions that get each container when it starts."""
         self._rows = itertools.count(1)
+        self.stopping = set()
+        """The services that the user has asked to stop, until they are started again."""
+        self.stopped = set()
+        """Those of them that are known to have no container."""
 
     def require(self, condition, guarantee, text):
         """A violation may be found in the middle of the product's code, so it is not raised there."""
@@ -58,6 +62,7 @@ class Observer(logging.Handler):
     # --- containers -------------------------------------------------------------------------------------------------
 
     def started(self, container):
+        self.require(container.service not in self.stopped, "no side effects", f"{container} starts during its stop")
         logging.getLogger(__name__).info("started: %s %s", container, container.data_volume)
         if container.role != "job":
             self.changed_s = self._world.now_s

@@ -62,7 +62,7 @@ class Monitor:
             self._site_has_served = True
             down |= self._failing_routes()
         # The sequences with a replicated service remove the site too.
-        elif self._site_has_served and self._user.cluster is None and not world.is_site_removed:
+        elif self._site_has_served and self._user.cluster is None and not self._is_site_off():
             down["the site"] = re.escape(SITE)
         # Without a quorum nothing is scheduled. That is an outage of its own, which the nodes' names tell.
         in_force = self._user.deployed.services if self._user.deployed and world.leader() else ()
@@ -85,6 +85,13 @@ class Monitor:
                 # The whole name: a message about the volume shop_dbdata is not one about the service shop_db.
                 down[name] = rf"\b{re.escape(name.rpartition(' ')[2])}\b"
         return down
+
+    def _is_site_off(self):
+        """The user has removed or stopped it."""
+        world = self._world
+        return world.is_site_removed or any(
+            web.full_name in world.observer.stopping for web in world.project.with_role("web")
+        )
 
     def _failing_routes(self):
         """A message about a mild state does not count for a total one."""

@@ -22,6 +22,7 @@ from tests.simulation.system import (  # noqa: F401 - they add steps
     membersearch,
     portsteps,
     quorumfaults,
+    stopsteps,
     valuesteps,
     verdictsteps,
 )

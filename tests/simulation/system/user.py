@@ -203,7 +203,8 @@ class User:
             found = ", ".join(f"{other} with setting {other.env.get('SETTING', 0)}" for other in running) or "nothing"
             self.require(complete, "success is true", f"{text} {service.full_name} runs {found}")
             # Without a count in the file the service keeps its own. A canary runs beside the replicas.
-            if sets_replicas and service.replicas is not None and not service.canary:
+            awaits_node = self.drained and re.search(rf"{service.full_name}: runs .*waiting for node", command.output)
+            if sets_replicas and service.replicas is not None and not service.canary and not awaits_node:
                 text = f"the command succeeded with {service.replicas} replicas, but {service.full_name} runs {found}"
                 self.require(len(running) == service.replicas, "success is true", text)
             if service.has_admin:

@@ -1,0 +1,182 @@
+"""Stopped services. `python -m tests.simulation.system.stopcases CASE` plays one case."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import sys
+from dataclasses import replace
+
+from tests.simulation.system.cases import play_case
+from tests.simulation.system.containers import ROWS
+from tests.simulation.system.defaultbackups import default_snapshots
+from tests.simulation.system.disasters import SOURCE, back_up_site, replace_hosts
+from tests.simulation.system.project import STACK, Project, Service
+from tests.simulation.system.stopsteps import start, stop
+from tests.simulation.system.user import TIMEOUT
+
+DATABASE = Service("store", "db", volume="data", dataset="store", replicas=1)
+WEB = Service("web", "web", replicas=3, depends_on=("store",))
+QUEUE = Service("queue", "worker", depends_on=("store",), restart="no")
+TICK = Service("tick", "job")
+
+
+async def _begin(user, *services):
+    world = user.world
+    for project in (Project((Service("web", "web"),)), Project(services)):
+        world.project = project
+        command = await user.deploy("--prune", "--allow-empty-volumes")
+    assert command.status == 0, command.output
+    await world.until_quiet()
+
+
+async def _succeeds(world, *words):
+    command = await world.shoal(*words)
+    assert command.status == 0, command.output
+    return command.output
+
+
+async def _starts(user, *names):
+    command = await start(user, *names)
+    assert command.status == 0, command.output
+
+
+def _record_events(world):
+    """Returns a list that gets each start and end of a container."""
+    events, observer = [], world.observer
+    for name in ("started", "exited"):
+
+        def record(container, name=name, inner=getattr(observer, name)):  # noqa: B008
+            events.append((name, container.service))
+            inner(container)
+
+        setattr(observer, name, record)
+    return events
+
+
+def _running(world):
+    return sorted((found.service, found.slot) for found in world.containers() if found.role != "job")
+
+
+async def a_stack_stops_in_order_stays_quiet_and_returns_as_it_was(user):
+    world = user.world
+    await _begin(user, WEB, QUEUE, DATABASE, TICK)
+    await _succeeds(world, "scale", "shop_web=4")
+    assert await back_up_site(user, random.Random(1))
+    await world.sleep(70)
+    before, home, messages = _running(world), world.containers("shop_store")[0].host, len(world.receivers.hook.messages)
+    refused = await world.shoal_without_terminal("stop", STACK)
+    assert refused.status == 1
+    assert "stop shop_web: 4 running tasks end, http://shop.example.com responds with 503" in refused.output
+    assert _running(world) == before
+
+    events, snapshots = _record_events(world), len(default_snapshots(world))
+    await stop(user, STACK)
+    assert [event for event in events if event[1] != "shop_tick"][-1] == ("exited", "shop_store")
+    await world.sleep(400)
+    (last,) = default_snapshots(world)[snapshots:]
+    assert last.files["shop_data"][ROWS].splitlines()[-1] == world.observer.datasets["store"].last_row
+    assert await world.inspect("/swarm/troubles") == []
+    assert "stopped" in await _succeeds(world, "ls")
+    assert (await _succeeds(world, "status", STACK)).count("stopped") == 4
+    for words in (("deploy",), ("restart", STACK)):
+        refused = await world.shoal(*words)
+        assert refused.status == 1
+        assert "shoal start shop" in refused.output
+
+    events.clear()
+    await _starts(user, STACK)
+    world.observer.stopping = set()
+    assert next(event for event in events if event[1] != "shop_tick") == ("started", "shop_store")
+    assert _running(world) == before
+    assert world.containers("shop_store")[0].host is home
+    await world.sleep(150)
+    assert 2 <= events.count(("started", "shop_tick")) <= 3, "the skipped runs are not made up"
+    assert len(world.receivers.hook.messages) == messages
+
+
+async def a_deployment_updates_a_stopped_service_and_names_it(user):
+    world = user.world
+    worker = replace(QUEUE, restart="")
+    await _begin(user, WEB, worker, DATABASE)
+    await _succeeds(world, "scale", "shop_queue=0")
+    await stop(user, "shop_store")
+    assert "leave shop_web running, although it depends on shop_store" in world.transcript[-1].output
+    world.project = Project((replace(WEB, build=2), worker, replace(DATABASE, build=2)))
+    output = await _succeeds(world, "deploy", TIMEOUT)
+    assert "it stays stopped" in output
+    assert "is stopped; shoal start shop_store resumes it" in output
+    assert "has 0 replicas; shoal scale shop_queue=1" in output
+    assert {found.env["BUILD"] for found in world.containers("shop_web")} == {"2"}
+    await _starts(user, "shop_store")
+    assert [found.env["BUILD"] for found in world.containers("shop_store")] == ["2"]
+
+
+async def a_version_that_fails_at_the_start_is_rolled_back_and_fails_the_command(user):
+    world = user.world
+    await _begin(user, WEB, DATABASE)
+    await stop(user, "shop_web")
+    world.project = Project((replace(WEB, build=2, broken=True), DATABASE))
+    await _succeeds(world, "deploy", TIMEOUT)
+    command = await start(user, STACK)
+    assert command.status == 1
+    assert "deployed during the stop has failed" in command.output
+    await world.until_quiet()
+    assert [found.env["BUILD"] for found in world.containers("shop_web")] == ["1"] * 3
+
+
+async def the_data_of_a_stopped_service_can_be_moved_and_restored(user):
+    world = user.world
+    database = replace(DATABASE, moves=True, backed_up=True)
+    await _begin(user, WEB, database)
+    other = next(name for name, host in world.hosts.items() if host is not world.containers("shop_store")[0].host)
+    await stop(user, STACK)
+    await _succeeds(world, "volume", "move", "shop_store", other)
+    await world.sleep(90)
+    await _succeeds(world, "volume", "restore", "shop_store", "--replace", "--yes")
+    assert await world.inspect("/swarm/troubles") == []
+    await _starts(user, STACK)  # the observer requires the last row
+    world.observer.stopping = set()
+    assert [found.host.name for found in world.containers("shop_store")] == [other]
+
+
+async def a_restored_site_keeps_its_stopped_services_and_their_data(user):
+    world = user.world
+    await _begin(user, WEB, DATABASE, TICK)
+    assert await back_up_site(user, random.Random(1))
+    await stop(user, "shop_store", "shop_tick")
+    await world.sleep(90)  # for the automatic backups
+    await replace_hosts(user, random.Random(1))
+    output = await _succeeds(world, "site", "restore", *SOURCE, TIMEOUT, "--take-over")
+    assert "shop_store was stopped" in output
+    world.is_being_restored = False
+    await world.sleep(150)
+    assert {found.service for found in world.containers()} == {"shop_web"}
+    await _starts(user, STACK)  # the observer requires the last row
+    assert world.containers("shop_store")
+
+
+CASES = {
+    case.__name__: case
+    for case in (
+        a_stack_stops_in_order_stays_quiet_and_returns_as_it_was,
+        a_deployment_updates_a_stopped_service_and_names_it,
+        a_version_that_fails_at_the_start_is_rolled_back_and_fails_the_command,
+        the_data_of_a_stopped_service_can_be_moved_and_restored,
+        a_restored_site_keeps_its_stopped_services_and_their_data,
+    )
+}
+
+
+def main(case):
+    async def play(user):
+        user.had_trouble = True
+        with contextlib.chdir(user.world.directory):  # it has the credentials
+            await CASES[case](user)
+        user.deployed = None
+
+    return play_case(play)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))

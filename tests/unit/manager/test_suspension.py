@@ -1,0 +1,94 @@
+"""A stopped service, as the managers see it. The simulation has the commands (`test_stops.py`)."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import NotSupported
+from api.types.labelstate import SlotStatus
+from api.types.levels import LEVEL, OLDEST_LEVEL
+from api.types.objects import ManagerStatus, TaskState
+from api.types.swarm import ContainerSpec, GlobalService, Mount, ServiceMode, TaskSpec
+from base.ids import swarm_id
+from manager.autoscaler.decide import may_scale
+from manager.controlapi.featurelevel import check_joiner
+from manager.orchestrator.plan import plan_service
+from manager.orchestrator.slots import Context
+from manager.store.transitions import Component
+from manager.suspension import start_service, stop_service
+from manager.volumes.reservations import reservations_by_node
+from tests.support.controlapi import api
+from tests.support.feature_levels import Leader, at
+from tests.unit.manager import make
+
+NOW = 10**18
+NODES = {name: make.node(name) for name in ("n1", "n2")}
+
+
+def _plan(service, tasks):
+    return [task for group in plan_service(Context(service, NODES, NOW, swarm_id), tasks).groups for task in group]
+
+
+def _as_global(service):
+    return replace(service, spec=replace(service.spec, mode=ServiceMode(global_=GlobalService())))
+
+
+def _with_volume(name):
+    mount = Mount(type="volume", source=name, target="/data")
+    return make.service(task=TaskSpec(container_spec=ContainerSpec(image="busybox", mounts=[mount])))
+
+
+def test_a_global_service_stops_on_all_nodes_and_returns_to_them():
+    stopped = stop_service(_as_global(make.service()), NOW)
+    told = _plan(stopped, [make.task(stopped, 0, state=TaskState.RUNNING, on=name) for name in NODES])
+    assert [task.desired_state for task in told] == [TaskState.SHUTDOWN] * 2
+    ended = [replace(task, status=replace(task.status, state=TaskState.SHUTDOWN)) for task in told]
+    assert _plan(stopped, ended) == []
+    assert sorted(task.node_id for task in _plan(start_service(stopped, NOW), ended)) == ["n1", "n2"]
+
+
+def test_the_autoscaler_leaves_a_stopped_service_alone():
+    stopped = stop_service(make.service(), NOW)
+    assert not may_scale(stopped)
+    assert may_scale(start_service(stopped, NOW))
+
+
+@pytest.mark.parametrize(("level", "is_refused"), [(OLDEST_LEVEL, True), (LEVEL, False)])
+async def test_a_stop_is_refused_while_a_manager_could_undo_it(level, is_refused):
+    status = ManagerStatus(raft_id=1)
+    managers = [at(LEVEL, make.node("m1", manager_status=status)), at(level, make.node("m2", manager_status=status))]
+    store, _, _ = await api(*managers, at(OLDEST_LEVEL, make.node("w1")))
+    leader = Leader()
+    request = make.control_of(store, leader).set_stopped("web", is_stopped=True)
+    if is_refused:
+        with pytest.raises(NotSupported, match="manager host-m2"):
+            await request
+    else:
+        await request
+    assert len(leader.asked) == (not is_refused)
+
+
+async def test_such_a_manager_cannot_join_while_a_service_is_stopped():
+    store, _, _ = await api(make.node("m1"))
+    await store.update(Component.CONTROL_API, lambda batch: batch.put(stop_service(make.service(), NOW)))
+    with pytest.raises(NotSupported, match="stopped services"):
+        check_joiner(store.view(), OLDEST_LEVEL)
+    check_joiner(store.view(), LEVEL)
+
+
+@pytest.mark.parametrize(
+    ("service", "expected"),
+    [
+        (replace(_with_volume("data"), slots={1: SlotStatus(home="n2", removed_at=NOW)}), {"n2": ["data"]}),
+        (_with_volume("data"), {"n1": ["data"], "n2": ["data"]}),
+        (_as_global(_with_volume("on-{{.Node.Hostname}}")), {"n1": ["on-host-n1"], "n2": ["on-host-n2"]}),
+        (_with_volume(""), {}),
+    ],
+    ids=["scaled to 0", "without a home", "global", "anonymous"],
+)
+async def test_volumes_are_reserved_where_the_data_may_be(service, expected):
+    store, _, _ = await api(*NODES.values())
+    await store.update(Component.CONTROL_API, lambda batch: batch.put(service))
+    reserved = reservations_by_node(store.view())
+    assert {node_id: list(volumes) for node_id, volumes in reserved.items()} == expected
