@@ -18,7 +18,7 @@ def main(words: Sequence[str]) -> str:
     args = parser.parse(words)
     output.print_line(f"client: {with_commit()}")
     try:
-        with connect(args, changes=False, accepts_any_release=True) as client:
+        with connect(args, changes=False, accepts_any_release=True, is_for_one_host=True) as client:
             server_version = client.get("/version", dict[str, Any])
             return output.make_printable(f"daemon: {_own_version(server_version)} at {client.target.name}")
     except ShoalError as error:  # a laptop may have no swarm yet

@@ -39,6 +39,7 @@ class SshTransport:
         self._directory = Path(tempfile.mkdtemp(prefix="shoal-", dir="/tmp"))  # a socket's path must be short
         self._ssh = [os.path.abspath(program), "-o", f"ControlPath={self._directory}/%C"]
         self._destination = [
+            *([] if target.may_prompt else ["-oBatchMode=yes"]),
             *(["-l", unquote(url.username)] if url.username else []),
             *(["-p", str(url.port)] if url.port else []),
             *("--", _host_of(url.netloc)),
@@ -49,6 +50,7 @@ class SshTransport:
         self._errors = self._directory / "errors"
         self._processes: list[subprocess.Popen[bytes]] = []
         self._lock = threading.Lock()
+        self._is_closed = False
 
     def command_line(self, remote: str) -> list[str]:
         """Runs a command line on the host, over the same connection."""
@@ -58,12 +60,14 @@ class SshTransport:
 
     def connect(self) -> socket.socket:
         command = self.command_line(self.command)
-        ours, theirs = socket.socketpair()
-        with self._lock, theirs, self._errors.open("ab") as errors:
+        with self._lock, self._errors.open("ab") as errors:
+            if self._is_closed:
+                raise ConnectionAbortedError("the client is closed")
+            ours, theirs = socket.socketpair()
             self._processes = [process for process in self._processes if process.poll() is None]
             if not self._processes:
                 errors.truncate(0)
-            with _without_interrupts():
+            with theirs, _without_interrupts():
                 self._processes.append(
                     subprocess.Popen(command, stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=errors)
                 )
@@ -86,6 +90,8 @@ class SshTransport:
         return base | {"PATH": os.pathsep.join([str(wrapper.parent), base.get("PATH", os.defpath)])}
 
     def close(self) -> None:
+        with self._lock:  # another thread may be connecting, and its ssh would outlive the command
+            self._is_closed = True
         if any(entry.is_socket() for entry in self._directory.iterdir()):
             with contextlib.suppress(subprocess.TimeoutExpired):
                 command = [*self._ssh, "-O", "exit", *self._destination]

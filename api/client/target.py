@@ -16,6 +16,7 @@ from base import decoding
 from base.hostsocket import DEFAULT_HOST
 
 DEFAULT_CONTEXT: Final = "default"
+_TLS_VARIABLES: Final = ("DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH")
 
 
 class Tls(NamedTuple):
@@ -29,6 +30,10 @@ class Target(NamedTuple):
     """`unix://`, `ssh://` or `tcp://`."""
     context: str = ""
     tls: Tls | None = None
+    is_substitute: bool = False
+    """The context names another manager of the same swarm."""
+    may_prompt: bool = True
+    """ssh may ask for a password, or about an unknown host key. Otherwise it fails."""
 
     @property
     def name(self) -> str:
@@ -47,9 +52,21 @@ class Target(NamedTuple):
     def url(self) -> SplitResult:
         return urlsplit(self.host)
 
+    def at(self, host: str) -> Target | None:
+        """Another manager, with this context's certificate. None for an address that the same checks do not cover."""
+        try:
+            other = _parse_target(host, self.context, self.tls)
+        except InvalidArgument:
+            return None
+        return other._replace(is_substitute=True) if other.url.scheme == self.url.scheme else None
+
     def environment(self) -> dict[str, str]:
         """For docker commands that must reach the same daemon."""
         others = {name: value for name, value in os.environ.items() if name not in ("DOCKER_HOST", "DOCKER_CONTEXT")}
+        if self.is_substitute:  # the docker CLI cannot combine a context with another address
+            others = {name: value for name, value in others.items() if name not in _TLS_VARIABLES}
+            tls = {"DOCKER_TLS_VERIFY": "1", "DOCKER_CERT_PATH": str(self.tls.directory.absolute())} if self.tls else {}
+            return others | tls | {"DOCKER_HOST": self.host}
         return others | ({"DOCKER_CONTEXT": self.context} if self.context else {"DOCKER_HOST": self.host})
 
 
@@ -66,7 +83,7 @@ def resolve(host: str | None = None, context: str | None = None, environment: Ma
     if not context and not host:
         context = environment.get("DOCKER_CONTEXT") or docker_config(environment).get("currentContext")
     if context and context != DEFAULT_CONTEXT:
-        return _target_of_context(str(context), config_directory(environment))
+        return _target_of_context(str(context), environment)
     verify = bool(environment.get("DOCKER_TLS_VERIFY"))
     directory = Path(environment.get("DOCKER_CERT_PATH") or config_directory(environment))
     return _parse_target(
@@ -97,9 +114,12 @@ def docker_config(environment: Mapping[str, str] = os.environ) -> dict[str, Any]
         raise InvalidArgument(f"cannot read {path}: {error}") from None
 
 
-def _target_of_context(name: str, config: Path) -> Target:
-    digest = hashlib.sha256(os.fsencode(name)).hexdigest()
-    path = config / "contexts/meta" / digest / "meta.json"
+def context_file(name: str, environment: Mapping[str, str] = os.environ) -> Path:
+    return config_directory(environment) / "contexts/meta" / hashlib.sha256(os.fsencode(name)).hexdigest() / "meta.json"
+
+
+def _target_of_context(name: str, environment: Mapping[str, str]) -> Target:
+    path = context_file(name, environment)
     try:
         endpoint = msgspec.json.decode(path.read_bytes())["Endpoints"]["docker"]
         host, verify = str(endpoint["Host"]), not endpoint.get("SkipTLSVerify")
@@ -107,7 +127,7 @@ def _target_of_context(name: str, config: Path) -> Target:
         raise NotFound(f"the docker context {name} does not exist: docker context ls lists the contexts") from None
     except (OSError, msgspec.DecodeError, KeyError, TypeError) as error:
         raise InvalidArgument(f"cannot read the docker context {name} in {path}: {error}") from None
-    directory = config / "contexts/tls" / digest / "docker"
+    directory = config_directory(environment) / "contexts/tls" / path.parent.name / "docker"
     return _parse_target(host, name, Tls(directory, verify) if directory.is_dir() or not verify else None)
 
 

@@ -11,6 +11,8 @@ from api.client.target import Target
 from api.client.tls import TlsTunnel, context_of
 
 CONNECT_S: Final = 30.0
+KEEPALIVE_S: Final = 15
+KEEPALIVE_PROBES: Final = 3
 
 
 class Transport(Protocol):
@@ -55,10 +57,10 @@ class SocketTransport:
         try:
             stream = socket.create_connection((url.hostname, url.port or 0), CONNECT_S)
         except TimeoutError:
-            reason = f"no connection within {CONNECT_S:.0f} s. Is TCP port {url.port} open in its firewalls?"
+            reason = f"no connection within {CONNECT_S:.0f} s. Is the host up, and its TCP port {url.port} open?"
             raise TimeoutError(errno.ETIMEDOUT, reason) from None
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        _keep_alive(stream)
         if self._tls is None:
             return stream
         try:
@@ -79,3 +81,13 @@ class SocketTransport:
 
     def close(self) -> None:
         """Each connection is closed by its user."""
+
+
+def _keep_alive(stream: socket.socket) -> None:
+    """A stream from a host that has lost power ends after a minute, as over SSH. The default is two hours."""
+    stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    settings = {"TCP_KEEPIDLE": KEEPALIVE_S, "TCP_KEEPINTVL": KEEPALIVE_S, "TCP_KEEPCNT": KEEPALIVE_PROBES}
+    settings["TCP_KEEPALIVE"] = KEEPALIVE_S  # macOS's name for the first
+    for name, value in settings.items():
+        if hasattr(socket, name):
+            stream.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

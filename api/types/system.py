@@ -163,6 +163,12 @@ class Component(Api):
     details: dict[str, str] = {}
 
 
+class Components(Api):
+    """The part of `VersionInfo` that every engine's response fits."""
+
+    components: list[Component] = []
+
+
 class PlatformName(Api):
     name: str = ""
 

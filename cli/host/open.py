@@ -51,7 +51,7 @@ def main(words: Sequence[str]) -> str:
     user = os.environ.get("SUDO_USER") or getpass.getuser()
     if not args.host and not args.context:
         args.host = _own_daemon()
-    with connect(args, changes=True) as client:
+    with connect(args, changes=True, is_for_one_host=args.key) as client:
         client.version, client.timeout_s = "", ASK_S
         if args.key:
             # The daemon's own web UI has no read-only links, and a link must not give more than was asked for.

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.errors import ShoalError
+from api.rules.managerlist import list_public_hosts
 from api.server import tls
 from api.server.app import App
 from api.types.access import ACCESS_PORT, NO_LEADER, ApiClient, ClientAuthority
@@ -199,13 +200,13 @@ async def _wait_for_first_client(member: SwarmMember) -> None:
 
 
 def _server_host_names(view: View) -> frozenset[str]:
-    """A client may use any manager: by the address that it was given, or by the manager's own address or name."""
+    """A client may use any manager: by the address that it was given, or by the manager's own addresses or name."""
     from manager.access.mutations import is_host  # late: a worker does not load the manager
 
     hosts = {client.address for client in view.all(ApiClient)}
     for node in view.all(Node):
         if node.manager_status is not None:
-            hosts.add(node.manager_status.addr.rpartition(":")[0].strip("[]"))
+            hosts.update(list_public_hosts(node.spec.labels, node.manager_status.addr))
             hosts.add(node.shown_name)
     return frozenset(filter(is_host, hosts))
 

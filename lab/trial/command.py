@@ -12,12 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from api.errors import Conflict, InvalidArgument, ShoalError
+from api.rules.sshaddress import parse_destination
 from cli import output
 from cli.consent import confirm
 from cli.main import INTERRUPTED_STATUS
 from cli.swarm.nodes import packages
 from cli.swarm.nodes.command import TIMEOUT_S
-from cli.swarm.nodes.host import parse_destination
 from lab.trial import hosts, removal
 from lab.trial.report import Report
 from lab.trial.runner import run_steps

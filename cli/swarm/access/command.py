@@ -12,8 +12,10 @@ from typing import BinaryIO, Final
 
 from api.client.client import Client, segment
 from api.client.responses import decode
-from api.errors import InvalidArgument, ShoalError
+from api.errors import InvalidArgument, NotInSwarm, ShoalError
+from api.rules import managerlist
 from api.rules.grants import check_grant, check_stacks, equals_root, is_foreign
+from api.rules.managerlist import Manager, ManagerList
 from api.types.access import (
     ADMIN,
     DAYS,
@@ -166,13 +168,14 @@ def _add_client(client: Client, args: argparse.Namespace) -> str:
         role, stack = STACK, args.stack[0]
         grants = _first_grants(client, stack, args)
     address = make_printable(args.address).strip("[]") if args.address is not None else _own_address(client)
+    known = _list_managers(client, managerlist.access_url(address))
     key_pem, request = context.new_key()
     # The file comes first, so that no certificate is issued that cannot be saved.
     with _new_file(target) as file:
         body = ClientBody(role=role, request=request, address=address, days=args.days, stack=stack, grants=grants)
         issued = client.post(path, IssuedCertificate, body)
         try:
-            file.write(context.build_archive(args.name, f"Shoal swarm: {args.name}, {role}", address, issued, key_pem))
+            file.write(context.build_archive(args.name, f"Shoal swarm: {args.name}, {role}", known, issued, key_pem))
             file.flush()
         except OSError:
             with suppress(ShoalError):
@@ -188,11 +191,22 @@ def _add_client(client: Client, args: argparse.Namespace) -> str:
         STACK: f"limited to the stack {stack}",
     }[role]
     firewalls = "".join(f"  {make_printable(line)}\n" for line in port.open_on_managers(client))
+    own, *others = (make_printable(manager.host) for manager in known.managers)
+    fallback = f"  if that manager fails, shoal tries {', '.join(others)}\n" if others else ""
     return (
-        f"{args.name} is {rights}, at {context.host_url(address)}. Firewalls must allow that TCP port.\n{firewalls}"
+        f"{args.name} is {rights}, at {own}. Firewalls must allow that TCP port.\n{fallback}{firewalls}"
         f"{make_printable(str(target))} has the private key, so pass it on privately. On the client, run:\n"
         f"  docker context import prod {shlex.quote(make_printable(target.name))} && docker context use prod"
     )
+
+
+def _list_managers(client: Client, url: str) -> ManagerList:
+    """For the file, because a CI runner imports it anew for each job, and has learned nothing from earlier ones."""
+    nodes, cluster = client.get("/nodes", list[NodeView]), client.get("/info", SystemInfo).swarm.cluster
+    if cluster is None:
+        raise NotInSwarm(f"{client.target.name} is not a swarm manager")
+    known = ManagerList(swarm_id=cluster.id, managers=managerlist.list_for_certificate(nodes))
+    return known.with_first(known.find(url) or Manager(host=url))
 
 
 def _first_grants(client: Client, stack: str, args: argparse.Namespace) -> list[str]:

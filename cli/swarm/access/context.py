@@ -11,7 +11,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from api.types.access import ACCESS_PORT, IssuedCertificate
+from api.rules.managerlist import METADATA_KEY, ManagerList
+from api.types.access import IssuedCertificate
 
 
 def new_key() -> tuple[bytes, str]:
@@ -22,16 +23,12 @@ def new_key() -> tuple[bytes, str]:
     return key_pem, request.public_bytes(Encoding.PEM).decode()
 
 
-def host_url(address: str) -> str:
-    return f"tcp://[{address}]:{ACCESS_PORT}" if ":" in address else f"tcp://{address}:{ACCESS_PORT}"
-
-
-def build_archive(name: str, description: str, address: str, issued: IssuedCertificate, key_pem: bytes) -> bytes:
-    """As `docker context export` writes it."""
+def build_archive(name: str, description: str, known: ManagerList, issued: IssuedCertificate, key_pem: bytes) -> bytes:
+    """As `docker context export` writes it. The context names the first of the managers."""
     meta = {
         "Name": name,
-        "Metadata": {"Description": description},
-        "Endpoints": {"docker": {"Host": host_url(address), "SkipTLSVerify": False}},
+        "Metadata": {"Description": description, METADATA_KEY: known},
+        "Endpoints": {"docker": {"Host": known.managers[0].host, "SkipTLSVerify": False}},
     }
     files = {
         "meta.json": msgspec.json.encode(meta),

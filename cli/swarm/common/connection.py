@@ -10,38 +10,40 @@ from functools import partial
 from api.client.client import Client, segment
 from api.client.target import Target, resolve
 from api.errors import InvalidArgument, NotSupported, ShoalError
-from api.types.base import Api
 from api.types.levels import OLDEST_RELEASE
-from api.types.system import Component
+from api.types.system import Components
 from base.hostsocket import DEFAULT_HOST, DOCKER_SOCKET, SOCKET_DROP_IN
 from base.text import parse_release_series
 from cli import output
+from cli.swarm.common import failover
 from cli.swarm.common.retry import call_first
 
 
-def connect(args: argparse.Namespace, *, changes: bool, accepts_any_release: bool = False) -> Client:
-    """`changes`: the command changes the swarm, so it names a remote target first. Raises as `resolve` and as a
-    request, and NotSupported for a daemon that is too old."""
+def connect(
+    args: argparse.Namespace, *, changes: bool, accepts_any_release: bool = False, is_for_one_host: bool = False
+) -> Client:
+    """`changes`: the command changes the swarm, so it names a remote target first. `is_for_one_host`: no other manager
+    can stand in for that of a context. Raises as `resolve` and as a request, and NotSupported for a daemon that is too
+    old."""
     target = name_target_in_hints(args.host, args.context)
     if changes and (not target.is_local or (target.context and target.host != DEFAULT_HOST)):
         output.note(f"target: {target.name}")
         output.has_named_target = True
     with contextlib.ExitStack() as on_failure:
-        client = on_failure.enter_context(Client(target))
+        if failover.has_managers(target) and not is_for_one_host:
+            probe = failover.choose_manager(target)
+            client, version = on_failure.enter_context(probe.client), probe.version
+        else:
+            client, version = on_failure.enter_context(Client(target)), None
         if not accepts_any_release:
-            _require_release(client)
+            _require_release(client, version or call_first(partial(client.get, "/version", Components)))
         on_failure.pop_all()
     return client
 
 
-class _Version(Api):
-    components: list[Component] = []
-
-
-def _require_release(client: Client) -> None:
+def _require_release(client: Client, version: Components) -> None:
     """An older daemon ignores what it does not know in a request, and reports a success."""
-    components = call_first(partial(client.get, "/version", _Version)).components
-    release = next((component.version for component in components if component.name == "Shoal"), "")
+    release = next((component.version for component in version.components if component.name == "Shoal"), "")
     if parse_release_series(release) < parse_release_series(OLDEST_RELEASE):
         runs = f"runs Shoal {release}" if release else "runs another engine, or Shoal 0.1.0"
         raise NotSupported(

@@ -374,6 +374,9 @@ class _Addition:
                 output.warn(f"an earlier node had this address. Remove it: shoal node remove {other.id}")
         if self.role == "manager" and sum(map(is_manager, self._manager.get("/nodes", list[NodeView]))) == 2:
             output.warn("a swarm with two managers needs both. Add a third one")
+        is_known = self._node is not None and not self._promotes and labels_of(self._node).get(SSH) == self._host.name
+        if self._client is not None and self.role == "manager" and not is_known:
+            contexts.follow_managers(self._client, self._args, f"lack {name_of(node)} at {self._host.hostname}")
 
     def _open_for_new_nodes(self) -> None:
         """Another command may have added a host since this one made its plan. Each of them looks only after its own

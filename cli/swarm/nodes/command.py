@@ -12,7 +12,7 @@ from api.rules.pools import CLOUD_POOL
 from api.types.wireguard import PORT, SUBNET
 from cli import output
 from cli.parser import NODE, Parser
-from cli.swarm.nodes import packages, rolling
+from cli.swarm.nodes import contexts, packages, rolling
 from cli.swarm.nodes.add import add
 from cli.swarm.nodes.listing import list_nodes
 from cli.swarm.nodes.remove import remove
@@ -43,6 +43,15 @@ def _build_parser() -> Parser:
     listing.set_defaults(run=list_nodes, timeout=TIMEOUT_S)
     listing.add_argument("--json", action="store_true", help="print JSON, with one object per node")
     listing.add_target()
+    using = commands.add_parser(
+        "use",
+        help="switch the docker context to another manager",
+        description="Switch the docker context to another manager of its swarm, and keep its certificate.",
+        examples=["m2"],
+    )
+    using.set_defaults(run=contexts.use_manager, timeout=TIMEOUT_S)
+    using.add_argument("node", metavar=NODE, help="a manager's name or ID")
+    using.add_target()
     adding = command(
         "add",
         add,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import getpass
-import re
 import shlex
 import socket
 import subprocess
@@ -17,13 +16,13 @@ from urllib.parse import urlsplit
 from api.client.client import Client
 from api.client.ssh import SshTransport
 from api.client.target import Target
-from api.errors import Forbidden, InvalidArgument, Unavailable, Upstream
+from api.errors import Forbidden, Unavailable, Upstream
+from api.rules.sshaddress import parse_destination
 from base.hostsocket import DEFAULT_HOST
 
 SOCKET: Final = DEFAULT_HOST.removeprefix("unix://")
 SSH_FAILED: Final = 255
 ERROR_LINES: Final = 12
-_DESTINATION: Final = re.compile(r"(\w[\w.-]*@)?(\w[\w.-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?", re.ASCII)
 _PRELUDE: Final = "set -eu; export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin\n"
 _PADDING: Final = b"." * 16384 + b"\nend-of-padding\n"
 """Follows the password, because sudo-rs 0.2.5 reads 8 KiB with it, and discards the rest of them."""
@@ -45,14 +44,6 @@ while data := daemon.recv(65536):
     sys.stdout.buffer.flush()
 """
 """In place of `docker system dial-stdio`: a worker needs no docker CLI, and every node has Python."""
-
-
-def parse_destination(text: str) -> str:
-    """`[USER@]HOST[:PORT]`. It may come from a node's label. Raises InvalidArgument."""
-    text = text.removeprefix("ssh://")
-    if not (match := _DESTINATION.fullmatch(text)) or int((match[3] or ":22")[1:]) not in range(1, 1 << 16):
-        raise InvalidArgument(f"invalid SSH address {text!r}: use USER@HOST or USER@HOST:PORT")
-    return text
 
 
 class _Relay(SshTransport):

@@ -8,6 +8,7 @@ import posixpath
 from collections.abc import Collection, Iterator
 
 from api.client.client import Client
+from api.client.target import Target, resolve
 from api.errors import Conflict, Unavailable
 from api.types.labels import SSH
 from api.types.swarm_views import NodeView
@@ -15,9 +16,10 @@ from api.types.system import SystemInfo
 from base.hostsocket import DOCKER
 from cli import output
 from cli.consent import confirm
+from cli.swarm.common import failover
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import call_with_retries
-from cli.swarm.nodes import quorum, swarm
+from cli.swarm.nodes import contexts, quorum, swarm
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.state import REPLICATED, State, address_of, is_healthy, is_manager, labels_of, name_of, ssh_of
 
@@ -28,6 +30,11 @@ def remove(args: argparse.Namespace) -> str:
         state = call_with_retries(lambda: swarm.read(client))
         node = state.node(args.node)
         name, is_up = name_of(node), node.status.state == "ready"
+        target, successor = resolve(args.host, args.context), None
+        if _list_other_managers(state, node) and _needs_successor(client, target, node):
+            successor = failover.choose_other_manager(target, node.id)
+            client = stack.enter_context(successor.client)
+        switches = successor is not None and contexts.names_node(target, node.id)
         _check_removable(state, node, client.get("/info", SystemInfo).swarm.node_id, force=args.force)
         quorum.check(state.nodes, [node], removes=True)
         host = _log_in(stack, node) if is_up else None
@@ -35,12 +42,19 @@ def remove(args: argparse.Namespace) -> str:
             raise Conflict(f"{host.name} is not the node {name}. Correct its address: shoal node add USER@HOST")
         others = [other for other in state.nodes if other.id != node.id]
         guarded = [] if address_of(node) in ("", *map(address_of, others)) else swarm.with_firewalls(others)
-        if not confirm(_describe_removal_steps(state, node, guarded), args):
+        steps = list(_describe_removal_steps(state, node, guarded))
+        if successor is not None and switches:
+            steps.insert(0, f"switch the docker context {target.context} to {successor.manager.name}")
+        if not confirm(steps, args):
             return "dry run: nothing was changed"
+        if successor is not None and switches:  # first, so that the context works wherever this command is interrupted
+            output.note(contexts.switch(target, successor))
         earlier_logs = _unused_logs(host) if host is not None else set()
         if is_up:
             _drain_node(client, state, node, args)
         _remove_from_swarm(client, node, host, guarded, args.timeout)
+        if is_manager(node):
+            contexts.follow_managers(client, args, f"may still name {name}")
         if host is not None:
             _delete_raft_logs(host, name, earlier_logs)
         elif is_manager(node):
@@ -49,6 +63,17 @@ def remove(args: argparse.Namespace) -> str:
                 "swarm/ and raft.db.unused-* in its data root, /var/lib/shoal by default"
             )
         return f"removed {name}. Its images and volumes are still on the host"
+
+
+def _list_other_managers(state: State, node: NodeView) -> list[NodeView]:
+    return [other for other in state.nodes if is_manager(other) and is_healthy(other) and other.id != node.id]
+
+
+def _needs_successor(client: Client, target: Target, node: NodeView) -> bool:
+    """Whether the context, or only this command, uses the node."""
+    if not failover.has_managers(target):
+        return False
+    return contexts.names_node(target, node.id) or client.get("/info", SystemInfo).swarm.node_id == node.id
 
 
 def undo_join(client: Client, node: NodeView, host: Host, guarded: list[NodeView], timeout_s: int) -> None:
@@ -136,8 +161,7 @@ def _drain_node(client: Client, before: State, node: NodeView, args: argparse.Na
 def _check_removable(state: State, node: NodeView, this_node: str, *, force: bool) -> None:
     name = name_of(node)
     if node.id == this_node:
-        others = [other for other in state.nodes if is_manager(other) and is_healthy(other) and other.id != node.id]
-        if not others:
+        if not (others := _list_other_managers(state, node)):
             raise Conflict(
                 f"{name} is the only working manager. To end the swarm, run there: {DOCKER} swarm leave --force"
             )

@@ -68,6 +68,7 @@ STEPS = [
     ("restart", "--detach", 0, "submitted"),
     ("node ls", "", 0, "m1"),
     ("node add", "root@{address} --dry-run", 0, "label shoal.ssh"),
+    ("node use", "m1", 0, "now uses m1"),
     ("node upgrade", "w9", 1, "w9"),
     ("node reboot", "--dry-run", 1, "SSH address of m1"),
     ("node remove", "w9", 1, "w9"),

@@ -62,7 +62,8 @@ def test_hosts_are_added_and_removed_without_losing_data(lab, laptop):
     laptop.run(*create, *mount, "--update-monitor", "1ms", "busybox", "sleep", "1d")
     laptop.shoal("exec", "db", "--", "sh", "-c", "echo kept >/data/a")
     assert "has data of db, which would not move" in node("remove", "w1", "--yes", status=1)
-    assert "Pass another manager" in node("remove", "m1", "--yes", status=1)
+    assert "switch the docker context shoal to w1" in node("remove", "m1", "--dry-run")
+    assert "Pass another manager" in node("remove", "m1", "--yes", f"-Hssh://{m1}/run/shoal/shoal.sock", status=1)
     assert "db will be down meanwhile" in node("reboot", "w1", "--dry-run")
 
     changes = ("--label-add", "shoal.volumes=move", "--constraint-rm", "node.hostname==w1")

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from api.errors import Conflict, InvalidArgument
+from api.rules.sshaddress import parse_destination
 from api.types.objects import Wire
 from api.types.servicestatus import HomeReport, ServiceReport, VolumesReport
 from api.types.swarm_views import NodeView, TaskView
@@ -16,7 +17,6 @@ from api.types.wireguard import WireGuardNode, WireGuardStatus
 from cli.swarm.common import polling
 from cli.swarm.nodes import facts, firewall, packages, tunnel, vxlan
 from cli.swarm.nodes.add import address_pools, summarize_doctor
-from cli.swarm.nodes.host import parse_destination
 from cli.swarm.nodes.rolling import is_build_of
 from cli.swarm.nodes.state import State, name_of
 from daemon.swarm.state import NodeState, write_state
