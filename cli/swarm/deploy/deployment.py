@@ -17,6 +17,7 @@ from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, Stac
 from api.types.swarm import ServiceSpec
 from api.types.takeover import VerdictOptions
 from cli import consent, output
+from cli.swarm.common.failover import has_managers
 from cli.swarm.deploy import questions
 from cli.swarm.deploy.apply import leaderverdict, leftstate, summary
 from cli.swarm.deploy.apply.driver import Driver
@@ -132,7 +133,8 @@ class Deployment:
         try:
             verdict = driver.start(detaches=self._options.detach)
         except Unreachable as error:
-            lines = [error.message, "Updates that have started continue. Run the command again through another manager"]
+            way = "" if has_managers(self._client.target) else " through another manager"
+            lines = [error.message, f"Updates that have started continue. Run the command again{way}"]
             if unsent := driver.rollout.list_unsent():
                 lines.append(f"not deployed: {', '.join(unsent)}")
             if self._lock.has_takeover:
