@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import fcntl
 import os
 
 import msgspec
@@ -29,17 +27,16 @@ def read_managers(target: Target) -> ManagerList:
 def write_managers(target: Target, known: ManagerList, *, new_host: str = "") -> None:
     """`new_host`: the context's address from now on. `docker context update --docker host=` would delete its
     certificate. Raises InvalidArgument."""
-    context, path = target.context, context_file(target.context)
+    path = context_file(target.context)
+    # A name of its own, because commands that run at once notice the same change.
+    temporary = path.with_name(f"meta.{os.urandom(8).hex()}")
     try:
-        with contextlib.ExitStack() as stack:
-            directory = os.open(path.parent, os.O_RDONLY)
-            stack.callback(os.close, directory)
-            fcntl.flock(directory, fcntl.LOCK_EX)  # commands that run at once notice the same change
-            meta = msgspec.json.decode(path.read_bytes())
-            if new_host:
-                meta["Endpoints"]["docker"]["Host"] = new_host
-            meta["Metadata"] = (meta.get("Metadata") or {}) | {METADATA_KEY: known}
-            # With the docker CLI's mode, so that the user can still read it after a command with sudo.
-            write_durably(path, msgspec.json.encode(meta), 0o644)
+        meta = msgspec.json.decode(path.read_bytes())
+        if new_host:
+            meta["Endpoints"]["docker"]["Host"] = new_host
+        meta["Metadata"] = (meta.get("Metadata") or {}) | {METADATA_KEY: known}
+        # With the docker CLI's mode, so that the user can still read it after a command with sudo.
+        write_durably(temporary, msgspec.json.encode(meta), 0o644)
+        temporary.replace(path)
     except (OSError, msgspec.DecodeError) as error:
-        raise InvalidArgument(f"cannot change the docker context {context} in {path}: {error}") from None
+        raise InvalidArgument(f"cannot change the docker context {target.context} in {path}: {error}") from None
