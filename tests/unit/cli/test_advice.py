@@ -119,7 +119,7 @@ def test_a_port_that_drops_packets_is_named(monkeypatch):
     monkeypatch.setattr(socket, "create_connection", drop)
     with Client(resolve("tcp://127.0.0.1:2378")) as client, pytest.raises(Unreachable) as raised:
         client.request("GET", "/info")
-    assert "no connection within 30 s. Is TCP port 2378 open" in raised.value.message
+    assert "no connection within 30 s. Is the host up, and its TCP port 2378 open?" in raised.value.message
 
 
 def test_the_dry_run_of_a_purge_is_refused_in_a_swarm(monkeypatch):
