@@ -86,5 +86,7 @@ class Parser(argparse.ArgumentParser):
 
 def suggest_similar(word: str, names: Iterable[str]) -> str:
     """A sentence to append to an error, or ""."""
-    matches = difflib.get_close_matches(word, [name for name in names if name != word], 1, 0.65)
+    matches = difflib.get_close_matches(word, [name for name in names if name != word], 3, 0.65)
+    # difflib counts two swapped letters as two errors, although they are the most common typo.
+    matches.sort(key=lambda name: sorted(name) != sorted(word))
     return f". Did you mean {matches[0]}?" if matches else ""

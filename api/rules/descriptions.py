@@ -45,7 +45,7 @@ _TASKS: Final = (
     "waiting for the previous task to stop, or for the restart delay",
     "starting, or waiting for its first successful health check",
     "the program is starting|and has opened no port yet|and its health check still fails",
-    "waiting for service {name}|which does not exist|which waits for {name}",
+    "waiting for service {name}|which does not exist|which is stopped|which waits for {name}",
     "waiting for the node of another task that uses its volume|waiting for the {name} of its volume {...}",
     "waiting for task {name} to stop|waiting for container {name} of an unknown task to stop",
     "both publish ports on this node|both use the {name} {name}|both use the {name} {path}",
@@ -126,6 +126,7 @@ _VOLUMES: Final = (
     "snapshot {name} was made, but old ones were not removed|the last check of the repository failed, {...}",
 )
 _HTTP: Final = (
+    "the service is stopped",
     "the label {name} is set|no task is running and healthy|no task accepts connections to port {...}",
     "port {n} refuses the HTTP proxy's connections|the program listens on no port yet",
     "the program listens on {sockets}|Let it listen on {sockets}|Check the label shoal.http.port",

@@ -80,7 +80,7 @@ def test_a_typo_gets_a_suggestion(words, meant):
 @pytest.mark.parametrize(
     ("line", "completed"),
     [
-        ("sta", "status"),
+        ("stat", "stats status"),
         ("volume back", "backup backups"),
         ("volume restore db --repl", "--replace"),
         ("-H ssh://a:22 ca ro", "rotate"),

@@ -56,7 +56,9 @@ def test_a_service_at_scale_0_is_not_expected_to_run_on_restored_data(monkeypatc
     orphan = argparse.Namespace(id="t1", slot=1, desired_state="shutdown", status=status)
     monkeypatch.setattr(volumestart, "tasks_of", lambda *_: [orphan])
     for replicas, awaited in ((0, []), (1, [orphan])):
-        service = argparse.Namespace(id="db", spec={"Name": "db", "Mode": {"Replicated": {"Replicas": replicas}}})
+        service = argparse.Namespace(
+            id="db", stopped_at="", spec={"Name": "db", "Mode": {"Replicated": {"Replicas": replicas}}}
+        )
         assert volumestart._tasks_on_volumes(None, service, argparse.Namespace(slots=["db.1"])) == awaited
 
 
@@ -73,7 +75,9 @@ class Restored:
 
     def get(self, path, kind, **query):
         if path != "/swarm/volumes":
-            return argparse.Namespace(id="db", spec={"Name": "db"}, pinned_image=argparse.Namespace(id="sha256:1"))
+            return argparse.Namespace(
+                id="db", stopped_at="", spec={"Name": "db"}, pinned_image=argparse.Namespace(id="sha256:1")
+            )
         self.moves_for -= 1
         if self.moves_for == 0:
             self.state = "running"
