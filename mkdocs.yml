@@ -56,7 +56,6 @@ nav:
           - reference/guarantees.md
           - reference/stability.md
           - reference/differences.md
-          - reference/earlier-releases.md
           - KNOWN-ISSUES.md
           - reference/rare-faults.md
           - SECURITY.md

@@ -1,6 +1,6 @@
 """The content of `GET /swarm/picture`: a few facts about each object, first of all objects, then of changed ones.
 
-docs/reference/endpoints.md describes the messages for clients.
+api/server/ENDPOINTS.md describes the messages for clients.
 """
 
 from __future__ import annotations

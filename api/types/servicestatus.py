@@ -1,4 +1,4 @@
-"""The responses of `GET /swarm/status` and `POST /swarm/plan` (docs/reference/endpoints.md).
+"""The responses of `GET /swarm/status` and `POST /swarm/plan` (api/server/ENDPOINTS.md).
 
 Times are RFC 3339, or empty.
 """

@@ -1,4 +1,4 @@
-"""Requests and responses of `/swarm/volumes` (docs/reference/endpoints.md).
+"""Requests and responses of `/swarm/volumes` (api/server/ENDPOINTS.md).
 
 Times are RFC 3339, and empty if there is none.
 """

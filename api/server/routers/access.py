@@ -1,4 +1,4 @@
-"""The client certificates that the swarm issues (docs/reference/endpoints.md)."""
+"""The client certificates that the swarm issues (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""GET /audit (docs/reference/endpoints.md)."""
+"""GET /audit (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Endpoints with which a deployment looks at the hosts (docs/reference/endpoints.md)."""
+"""Endpoints with which a deployment looks at the hosts (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

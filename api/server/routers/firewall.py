@@ -1,4 +1,4 @@
-"""Endpoints that say which published ports the firewalls keep closed (docs/reference/endpoints.md)."""
+"""Endpoints that say which published ports the firewalls keep closed (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

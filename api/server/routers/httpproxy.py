@@ -1,4 +1,4 @@
-"""Endpoints of the HTTP proxy (docs/reference/endpoints.md)."""
+"""Endpoints of the HTTP proxy (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The overview of a swarm and its changes (docs/reference/endpoints.md): a single stream for thousands of tasks."""
+"""The overview of a swarm and its changes (api/server/ENDPOINTS.md): a single stream for thousands of tasks."""
 
 from __future__ import annotations
 

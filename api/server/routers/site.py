@@ -1,4 +1,4 @@
-"""The backup of the whole site, and its restore (docs/reference/endpoints.md)."""
+"""The backup of the whole site, and its restore (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

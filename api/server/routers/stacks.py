@@ -1,4 +1,4 @@
-"""The lock and the history of a stack's deployments (docs/reference/endpoints.md)."""
+"""The lock and the history of a stack's deployments (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

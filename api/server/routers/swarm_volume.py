@@ -1,4 +1,4 @@
-"""The volumes of the whole swarm: list, move, fail over, back up and restore (docs/reference/endpoints.md)."""
+"""The volumes of the whole swarm: list, move, fail over, back up and restore (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

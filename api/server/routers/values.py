@@ -1,4 +1,4 @@
-"""The values that a stack stores in the swarm (docs/reference/endpoints.md)."""
+"""The values that a stack stores in the swarm (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

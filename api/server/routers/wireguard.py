@@ -1,4 +1,4 @@
-"""Endpoints of WireGuard between nodes (docs/reference/endpoints.md)."""
+"""Endpoints of WireGuard between nodes (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 

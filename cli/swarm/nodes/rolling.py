@@ -144,7 +144,7 @@ class _Turn:
             return False
         if self._host.attempt_script('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
             raise InvalidArgument(
-                f"{version} is older than its {installed}. See docs/guides/upgrading.md for downgrades"
+                f'{version} is older than its {installed}. To downgrade, follow "Go back" in docs/guides/upgrading.md'
             )
         check_no_skip(self._before.nodes, self._node.id, version)
         if self._node.id in with_closing_ports:

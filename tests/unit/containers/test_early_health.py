@@ -233,7 +233,7 @@ async def test_no_early_check_runs_on_an_empty_volume_of_the_image(
 async def test_a_start_interval_equal_to_the_interval_keeps_dockers_timing(
     program: Program, interval: int, start_period: int
 ) -> None:
-    """That is the timing of 0.4.0, and docs/guides/upgrading.md recommends it."""
+    """That is the timing of 0.4.0, and the changelog recommends it."""
     program.passes = lambda age: age > 2.1 * interval
     await program.start(interval=interval, start_interval=interval, start_period=start_period)
     assert await program.becomes(HEALTHY) == 3 * interval

@@ -35,7 +35,7 @@ MESSAGE = msgspec.json.Decoder(OverviewMessage)
 
 
 class Reader:
-    """Does what docs/reference/endpoints.md tells clients to do."""
+    """Does what api/server/ENDPOINTS.md tells clients to do."""
 
     def __init__(self, host: Host) -> None:
         self.host = host

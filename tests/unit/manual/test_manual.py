@@ -17,7 +17,13 @@ from manager.spec.checks import CHECKS
 from tests.support.commandreference import find_flags_by_command
 
 DOCS = ROOT / "docs"
-PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted(DOCS.rglob("*.md")), *ROOT.glob("examples/*/README.md")]
+PAGES = [
+    *(ROOT / name for name in ("README.md", "CHANGELOG.md", "CONTRIBUTING.md")),
+    *(ROOT / name for name in ("api/server/ENDPOINTS.md", "tests/README.md", "tests/FAULTS.md")),
+    ROOT / "tests/differential/DIFFERENCES.md",
+    *sorted(DOCS.rglob("*.md")),
+    *ROOT.glob("examples/*/README.md"),
+]
 GUIDE_WORDS_MAX = 1000
 
 
@@ -116,7 +122,7 @@ def test_only_the_upgrade_pages_name_releases() -> None:
     release = re.compile(rf"(?<![\d.])(?:{names})(?!\.?\d)")
     assert release.search((DOCS / "guides/upgrading.md").read_text())
     for page in [ROOT / "README.md", *menu_pages("Start", "Contributing")]:
-        if page.name not in ("upgrading.md", "earlier-releases.md", "CHANGELOG.md", "PERFORMANCE.md"):
+        if page.name not in ("upgrading.md", "CHANGELOG.md", "PERFORMANCE.md"):
             assert release.findall(page.read_text()) == [], f"{page.name}: move that to upgrading.md"
 
 
@@ -126,8 +132,7 @@ def test_guides_are_short_and_deploy_with_shoal() -> None:
     for page in guides:
         code = "".join(re.findall(r"^ *```.*?^ *```", page.read_text(), re.MULTILINE | re.DOTALL))
         assert not re.search(r"docker (stack deploy|service create)", code), page.name
-        if page.name != "upgrading.md":  # it grows with each release
-            assert len(re.findall(r"\S*\w\S*", page.read_text())) <= GUIDE_WORDS_MAX, page.name
+        assert len(re.findall(r"\S*\w\S*", page.read_text())) <= GUIDE_WORDS_MAX, page.name
 
 
 def test_the_manual_names_only_commands_and_flags_that_exist() -> None:
