@@ -51,7 +51,7 @@ class Parser(argparse.ArgumentParser):
     def add_override(self, *flags: str, **options: Any) -> None:
         """For a flag that lets the command go on where it would refuse. The help lists these after the usual ones."""
         if self._overrides is None:
-            self._overrides = self.add_argument_group("overrides, for which a refusal asks")
+            self._overrides = self.add_argument_group("overrides, which a refusal names")
         self._overrides.add_argument(*flags, **options)
 
     def parse(self, words: Sequence[str]) -> argparse.Namespace:

@@ -259,7 +259,7 @@ def lost_protections(present: ServiceSpec, other: ServiceSpec) -> list[str]:
     for loss in find_losses(present.labels, other.labels):
         if not loss.is_other_file:
             remedy = "To keep it, deploy a Compose file that has it"
-            warnings.append(f"{loss.url} loses its present {loss.option} protection. {remedy}")
+            warnings.append(f"{loss.url} loses its present {loss.option} access rule. {remedy}")
     return list(dict.fromkeys(warnings))
 
 

@@ -47,7 +47,7 @@ class TakeoverProgram:
         if not status:
             return ""
         errors = errors.strip()[-ERROR_CHARACTERS_MAX:]
-        log.warning("deployment not judged stack=%s revision=%d error=%r", order.stack, order.revision, errors)
+        log.warning("deployment not checked stack=%s revision=%d error=%r", order.stack, order.revision, errors)
         if status < 0:
             return f"killed by signal {-status}"
         return errors.rpartition("\n")[2] or f"exit status {status}"

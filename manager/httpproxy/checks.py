@@ -78,7 +78,7 @@ def _check_misspelled(spec: ServiceSpec, before: Service | None) -> None:
         if before is not None and name in before.spec.labels:
             raise InvalidArgument(
                 f"label {name[:300]!r} is removed from the service, but stays on its containers, where it would leave "
-                "the route open. To remove the protection, also pass --container-label-rm"
+                "the route open. To remove the access rule, also pass --container-label-rm"
             )
         raise InvalidArgument(
             f"container label {name[:300]!r} would leave the route open: {httplabels.WHERE_LABELS_BELONG}"

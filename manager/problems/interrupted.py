@@ -70,7 +70,7 @@ def _check_completeness(last: StackRevision) -> Iterator[Problem]:
         names = sorted(set(last.failure.not_deployed) & set(last.planned))
         why = f"revision {last.number} has not deployed {', '.join(names) or 'all of its changes'}"
     elif last.judged_by_leader:
-        why = f"revision {last.number} has no verdict, because another command has changed the stack"
+        why = f"revision {last.number} was not checked, because another command has changed the stack"
     else:
         return
     hint = f"deploy again, or run shoal rollback {last.stack}"

@@ -51,7 +51,11 @@ def add_arguments(parser: Parser, *, can_detach: bool = True, is_nested: bool = 
     override(
         ALLOW_BROKEN, action="store_true", help="do not fail if a URL gives an error, or a port that worked is closed"
     )
-    override("--ignore-majority", action="store_true", help="update members of a replicated service, however few serve")
+    override(
+        "--ignore-majority",
+        action="store_true",
+        help="update the members of a clustered service, even if that stops its majority",
+    )
 
 
 def manager_info(client: Client, args: argparse.Namespace) -> SystemInfo:

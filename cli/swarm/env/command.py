@@ -50,7 +50,12 @@ def _build_parser() -> Parser:
     add("-f", "--file", action="append", default=[], help="a Compose file to record for the stack; repeatable")
     add("--env-file", action="append", default=[], help="variables for the Compose file (default: .env); repeatable")
     add("--profile", action="append", default=[], help="a profile to record for the stack; repeatable")
-    add("-y", "--yes", action="store_true", help="do not ask before variables are added to a stored file")
+    add(
+        "-y",
+        "--yes",
+        action="store_true",
+        help="do not ask for confirmation before variables are added to a stored file",
+    )
     listing = command("ls", reading.list_values, "list the names, and who has changed each (default)", "")
     listing.add_argument("--json", action="store_true", help="print JSON, with one object per value")
     getter = command("get", reading.print_value, "print one value", "API_KEY", "db_password.txt --previous")
@@ -78,7 +83,7 @@ def _build_parser() -> Parser:
     exporter = command("export", reading.export_files, "write the stored files to a directory", "~/shop-values")
     exporter.add_argument("directory", type=Path, metavar="DIRECTORY", help="created if it is missing")
     clearer = command("clear", reading.clear_values, "delete the values, and return to local files", "", changes=True)
-    clearer.add_argument("-y", "--yes", action="store_true", help="do not ask")
+    clearer.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
     for rolling in (setter, remover):
         add_arguments(rolling, can_detach=False, is_nested=True)
     for locking in (importer, mover, clearer):

@@ -74,7 +74,7 @@ def _build_parser() -> Parser:
     rebooting = command("reboot", rolling.reboot, "reboot hosts, one at a time", "w1 w2", "--if-required")
     rebooting.add_argument("--if-required", action="store_true", help="only hosts whose installed updates need it")
     rebooting.add_argument(
-        "--ignore-majority", action="store_true", help="even if a replicated service needs its member"
+        "--ignore-majority", action="store_true", help="even if a clustered service needs its member"
     )
     for subcommand in (adding, upgrading):
         subcommand.add_argument("--package", metavar="FILE", help="a Debian package (default: this client's version)")

@@ -73,7 +73,7 @@ def is_protected(api):
 def check_refusal(api, shop, *options):
     revisions = shop.command("history", "shop")
     refusal = shop.deploy(*CI, *options, status=1)
-    assert "takes away the allow protection of shop.test" in refusal
+    assert "takes away the allow access rule of shop.test" in refusal
     assert "pass --yes" in refusal
     assert (is_protected(api), shop.command("history", "shop")) == (True, revisions)
     return refusal
@@ -83,7 +83,7 @@ def check_refusal(api, shop, *options):
 def test_the_job_of_a_later_commit_needs_no_flag(api, shop, options):
     shop.commit(ROUTE)
     shop.check_out(*options)
-    assert "has removed the allow protection" in shop.deploy(*CI)
+    assert "has removed the allow access rule" in shop.deploy(*CI)
     assert not is_protected(api)
 
 

@@ -324,4 +324,4 @@ def test_the_plan_names_the_late_health_check_of_an_image_and_a_protection_that_
     project.docker("service", "update", "--detach", "--label-add", "shoal.http.allow=10.0.0.0/8", "shop_app")
     second = project.deploy("shop", "--yes")
     assert "no connections" not in second
-    assert "shop.test loses its present allow protection" in second
+    assert "shop.test loses its present allow access rule" in second

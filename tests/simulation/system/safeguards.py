@@ -71,7 +71,7 @@ async def a_deployment_that_removes_them_needs_confirmation(user):
     assert ((await user.deploy()).status, questions) == (0, [])
     world.project, user.deployed = Project((WEB, DATABASE)), None
     assert (await world.shoal("deploy")).status == 1
-    lost = f"the basic-auth protection of {SITE}/admin, the backup schedule of {DATABASE.full_name}"
+    lost = f"the basic-auth access rule of {SITE}/admin, the backup schedule of {DATABASE.full_name}"
     assert questions == [f"This takes away {lost}. Continue?"]
     assert _asks_for_password(world)
 
@@ -101,7 +101,7 @@ async def a_rollback_keeps_a_password_and_a_schedule_until_nothing_else_changes(
     questions = world.questions = []
     world.answer = lambda: False
     await _roll_back(user, str(number), status=1)
-    lost = f"the basic-auth protection of {SITE}/admin, the backup schedule of {DATABASE.full_name}"
+    lost = f"the basic-auth access rule of {SITE}/admin, the backup schedule of {DATABASE.full_name}"
     assert questions == [f"This takes away {lost}. Continue?"]
     assert _asks_for_password(world)
 

@@ -348,7 +348,7 @@ async def the_leader_leaves_a_hot_fix_a_rollback_and_detach_alone(user):
     revision = await await_leader(world)
     assert "another command has changed shop_worker" in revision["Failure"]["Reason"][0]
     assert serving_settings(world, WEB) == {"2"}
-    assert "has no verdict" in await list_problems(world)
+    assert "was not checked" in await list_problems(world)
     await deploy(user, BROKEN, WORKER, options=["--detach"])
     await world.sleep(60)
     await deploy(user, WEB, WORKER)

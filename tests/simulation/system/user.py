@@ -193,7 +193,7 @@ class User:
                 text = f"the command succeeded without replicas of {service.full_name}, but it runs"
                 self.require(not (running and sets_replicas), "success is true", text)
                 continue
-            if re.search(rf"\b{service.full_name}: returns to revision", command.output):
+            if re.search(rf"\b{service.full_name}: is rolled back to revision", command.output):
                 continue  # that revision's version was only a canary; `rollbacks.py` checks what runs then
             if not running and re.search(rf"\b{service.full_name}\b.*: has no running task", command.output):
                 continue  # a rollback has said that it leaves this service as it is

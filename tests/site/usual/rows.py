@@ -33,7 +33,7 @@ from tests.site.usual.services import (
 )
 
 ALLOW = "--allow-broken-addresses"
-OUTAGE = "_app is down meanwhile, because the old task stops first"
+OUTAGE = "_app is down meanwhile, because its update order is stop-first"
 PASSWORD = label("http.basic-auth", "secret:users")
 UNCHANGED = env(VERSION=1)
 GIVES_500 = {"app": env(STATUS=500)}

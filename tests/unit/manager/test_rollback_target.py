@@ -109,7 +109,7 @@ async def test_a_manual_rollback_keeps_the_present_version_of_a_password_file():
 
 def test_a_rollback_that_opens_a_path_is_reported():
     (note,) = accesscontrol.describe_rollback_losses(release("2", ADMIN), release("1", {}))
-    assert note.startswith("shop.test/admin loses its present basic-auth protection")
+    assert note.startswith("shop.test/admin loses its present basic-auth access rule")
 
 
 def test_another_forward_auth_service_counts_as_a_loss():

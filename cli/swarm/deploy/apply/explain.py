@@ -84,7 +84,7 @@ def _explain_update(client: Client, rollout: Rollout, name: str) -> Iterator[Lin
             if any(accesscontrol.find_losses(planned.labels, stored.labels)):
                 yield from map(Line, accesscontrol.describe_rollback_losses(planned, stored))
             else:
-                yield Line("its routes keep the new passwords and protection")
+                yield Line("its routes keep the new passwords and access rules")
     # Under Compose a container gets connections, and its dependents start, before its health check passes.
     if any(not task.status.port_check and task.status.listens is not False for task in progress.starting):
         if is_on_ingress(planned):

@@ -22,7 +22,7 @@ def read_verdict(client: Client, stack: str, number: int, timeout_s: float) -> s
     while (revision := _fetch_revision(client, stack, number)) is not None and revision.awaits_leader:
         if poll.expired:
             raise InvalidArgument(f"the leader still checks this deployment: see shoal history {stack}")
-        poll.note("this command lost contact with the managers, so the leader has taken over: waiting for its verdict")
+        poll.note("this command lost contact with the managers, so the leader has taken over: waiting for its check")
         poll.pause()
     if revision is None or not revision.judged_by_leader:
         return None

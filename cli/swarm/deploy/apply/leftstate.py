@@ -58,7 +58,7 @@ def describe_interruption(client: Client, rollout: Rollout, *, has_takeover: boo
 
 
 def describe_takeover(stack: str) -> str:
-    return f"The leader checks them, and rolls back what fails. shoal history {stack} shows its verdict"
+    return f"The leader checks them, and rolls back what fails. shoal history {stack} shows its result"
 
 
 def describe_site(stack: Stack, report: Report, staying: Mapping[str, Code], jobs: Sequence[str]) -> list[str]:

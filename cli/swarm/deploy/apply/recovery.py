@@ -240,5 +240,5 @@ class Recovery:
         specs, ended = specs_before_deployment(before, history_of(self._client, self._name).present)
         for name in ended:
             if name in restored:
-                output.note(f"{name}: returns to its promoted version, without the canary that was waiting")
+                output.note(f"{name}: is rolled back to its promoted version, without the canary that was waiting")
         return specs

@@ -183,7 +183,7 @@ def describe_response(response: UrlResponse, route: RouteReport, routes: Sequenc
     elif response.is_maintenance and response.status == HTTPStatus.OK:  # the proxy applies the change a moment later
         text = "the maintenance page is being turned on"
     elif _is_refused_by_protection(response, routes):
-        text += " (the route is protected, so open the page yourself to check it)"
+        text += " (the route has an access rule, so open the page yourself to check it)"
     return text if certificate is None else f"{text}, {_describe_certificate(certificate)}"
 
 

@@ -79,7 +79,7 @@ def describe_outage(
         line = f"    {subject} down meanwhile, because all tasks stop at once"
         advice = "To avoid that, set deploy.update_config.parallelism: 1"
     else:
-        line = f"    {subject} down meanwhile, because the old task stops first"
+        line = f"    {subject} down meanwhile, because its update order is stop-first"
         advice = _advice_for_one_task(after)
     return f"{line}. {advice}" if advises else line
 

@@ -109,8 +109,8 @@ def without_canaries(stack: str, history: StackHistory, target: RevisionView) ->
         number, promoted = _last_promoted(stack, history, target, spec.name)
         specs.append(promoted)
         notes.append(
-            f"{spec.name}: returns to revision {number}, because its version of revision {target.number} was never "
-            "promoted"
+            f"{spec.name}: is rolled back to revision {number}, because its version of revision {target.number} was "
+            "never promoted"
         )
     return specs, notes
 

@@ -73,7 +73,7 @@ def list_lost_protections(
         for holder in _find_holders(spec, earlier, present, shares_route):
             losses = accesscontrol.find_losses(holder.labels, spec.labels)
             counted = [loss for loss in losses if with_other_passwords or not loss.is_other_file]
-            clauses += [f"the {loss.option} protection of {loss.url}" for loss in counted]
+            clauses += [f"the {loss.option} access rule of {loss.url}" for loss in counted]
     return list(dict.fromkeys(clauses))
 
 

@@ -88,7 +88,7 @@ class _Verdict:
         """Whoever has changed a service since is at work on the stack, and the verdict would be about their change."""
         if names := ", ".join(sorted(state.extent.changed_by_others)):
             self._record_interruption(
-                state, f"the leader gives no verdict, because another command has changed {names}"
+                state, f"the leader does not check it, because another command has changed {names}"
             )
         return bool(names)
 

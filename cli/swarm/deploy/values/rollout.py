@@ -51,7 +51,7 @@ class ValuesOfRollback:
         undone = returns.find_undone_changes(history.revisions, target.number)
         self.returned: list[Value] = returns.find_earlier_values(stored, undone, find_password_files(specs, stored))
         """To be stored again."""
-        self.notes = [f"{describe_key(value.key)}: returns to its earlier value" for value in self.returned]
+        self.notes = [f"{describe_key(value.key)}: is rolled back to its earlier value" for value in self.returned]
         stored = stored.with_values(self.returned)
         # No job runs again, so a job keeps its spec.
         others = [spec for spec in specs if not is_migration(spec)]

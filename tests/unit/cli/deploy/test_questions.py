@@ -63,9 +63,9 @@ def list_losses(present, planned, *, deployed=None, working=(SERVED,), pruned=Fa
 @pytest.mark.parametrize(
     ("present", "planned", "facts", "expected"),
     [
-        (web(ALLOW), web(ROUTE), {}, "takes away the allow protection of shop.test"),
+        (web(ALLOW), web(ROUTE), {}, "takes away the allow access rule of shop.test"),
         (web(ROUTE), web(), {}, "takes away shop.test, where shop serves now"),
-        (web(ALLOW), web(ROUTE), {"has_later_files": True, "deployed": web(ROUTE)}, "the allow protection"),
+        (web(ALLOW), web(ROUTE), {"has_later_files": True, "deployed": web(ROUTE)}, "the allow access rule"),
         (web(), web(), {"newer_commits": ["a"], "has_later_files": True}, "replaces a newer commit"),
         (web(), web(), {"lost_commits": ["a", "b"]}, "takes away 2 commits"),
         (web(), web(), {"lost_files": ["auth.conf"], "has_later_files": True}, "auth.conf, which this clone lacks"),

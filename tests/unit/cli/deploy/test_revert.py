@@ -184,7 +184,7 @@ def test_a_rollback_says_that_it_drops_a_protection_unless_it_keeps_it(name: str
     route = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
     earlier, now = spec("web", Labels=route), spec(name, "new", Labels=route | {"shoal.http.allow": "10.0.0.0/8"})
     (note,) = revert([earlier], [now]).notes
-    assert "shop.test loses its present allow protection" in note
+    assert "shop.test loses its present allow access rule" in note
     (restored,) = safeguards.with_present_safeguards([earlier], {now.name: now})
     assert (restored.labels, restored.task_template) == (now.labels, earlier.task_template)
     assert revert([restored], [now]).notes == []

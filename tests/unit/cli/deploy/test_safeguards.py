@@ -36,7 +36,7 @@ def test_a_login_stays_unless_its_own_service_goes():
     without_route = [web(), ServiceSpec(name="login")]
     assert roll_back(without_route, present) == without_route
     lost = safeguards.list_lost_protections([web()], {spec.name: spec for spec in present})
-    assert lost == ["the forward-auth protection of a.test"]
+    assert lost == ["the forward-auth access rule of a.test"]
 
 
 def test_a_protection_follows_its_route_and_no_other():
@@ -157,7 +157,7 @@ def test_a_route_that_cannot_be_split_is_protected_as_a_whole():
 
 def test_a_protection_that_follows_a_renamed_site_is_named():
     kept = safeguards.list_kept([web()], {"web": web(host="staging.test", **OFFICE)})
-    assert kept == ["the allow protection of a.test"]
+    assert kept == ["the allow access rule of a.test"]
 
 
 def test_a_login_returns_to_its_earlier_path_only_with_its_service():
