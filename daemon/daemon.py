@@ -326,6 +326,9 @@ class Daemon:
         await remove_task_containers(self._engine)
         await self._engine.task_logs.clear()
         await self._history.clear()
+        for record in self._engine.volumes.all():
+            if record.services:
+                await self._engine.volumes.set_services(record.name, ())
         self._volumes.clean_up(in_swarm=False)
 
     async def _report_metrics(self, stack: contextlib.AsyncExitStack) -> None:

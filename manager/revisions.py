@@ -97,6 +97,9 @@ def _with_rollback_target(before: Service, after: Service, tasks: Sequence[Task]
         return replace(after, previous_spec=previous, update_status=status)
     if now is not None:
         return replace(after, previous_spec=now)
+    if before.previous_spec is not None and _is_untried(before, tasks):
+        previous = _with_same_change(before.previous_spec, before.spec, after.spec, before.previous_spec)
+        return replace(after, previous_spec=previous if same_tasks else before.previous_spec)
     if same_tasks and before.previous_spec is not None and _is_unfinished(before, tasks):
         # The present template may still fail, so it must not become the target of a rollback.
         previous = _with_same_change(before.previous_spec, before.spec, after.spec, before.previous_spec)
@@ -120,6 +123,13 @@ def _stays_paused(service: Service, spec: ServiceSpec) -> bool:
     if status is None or status.state != updatestatus.PAUSED or not is_from_compose(service):
         return False
     return spec.mode != service.spec.mode and spec.labels == service.spec.labels
+
+
+def _is_untried(service: Service, tasks: Sequence[Task]) -> bool:
+    """Whether the service has got its template while it was stopped. That must not become a rollback's target."""
+    if not service.stopped_at or not tasks or not can_have_canary(service.spec):
+        return False
+    return not canary.has_template(max(tasks, key=lambda task: task.meta.created_at), service)
 
 
 def _is_unfinished(service: Service, tasks: Sequence[Task]) -> bool:

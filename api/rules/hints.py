@@ -207,6 +207,8 @@ def _dependency_hint(task: Task) -> str:
         f"to start without it, remove it from depends_on or the label {AFTER}, and deploy again",
         f"to start without it, run docker service update --label-rm {AFTER} {task.service_name}",
     )
+    if remark.startswith("which is stopped"):
+        return f"run shoal start {name}"
     if remark:  # it does not exist, or the two wait for each other
         return f"correct the label {AFTER}, or {without}"
     return f"shoal status {name} shows why that service does not run; {without}"

@@ -23,7 +23,7 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_target()
     args = parser.parse(words)
-    with connect(args, changes=False) as client:
+    with connect(args, changes=False, needs_leader=False) as client:
         stats = client.get("/swarm/stats", Stats)
         if args.name is not None:
             chosen = {service.id for service in services_named(client, project.full_name(client, args.name))}

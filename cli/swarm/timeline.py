@@ -39,7 +39,7 @@ def main(words: Sequence[str]) -> str:
         raise InvalidArgument(f"invalid --tail {args.tail}: use a number from 1 to {ENTRIES_MAX}")
     query = {"node": args.node, "kind": ",".join(args.kind or ()), "limit": args.tail}
     since = str(since_of(args.since, time.time_ns()) // NS)
-    with connect(args, changes=False) as client:
+    with connect(args, changes=False, needs_leader=False) as client:
         if args.node:
             _choose_query_parameter(client, args.node, "node")
         if args.service:

@@ -576,6 +576,15 @@ MUTATIONS = (
         fails_with='== ["", "rows of 3"]',
     ),
     Mutation(
+        name="a-prune-takes-the-volume-of-a-stopped-service",
+        file="worker/engine/volumes/model.py",
+        old="return bool(self.services) or (",
+        new="return (",
+        loses="the data of a service without a label that is stopped or has 0 replicas",
+        test="tests/unit/manager/test_suspension.py::test_a_reserved_volume_is_neither_pruned_nor_dangling",
+        fails_with="assert not",
+    ),
+    Mutation(
         name="a-member-takes-the-volume-of-another",
         file="manager/data/volumesets.py",
         old="if volume_set.id not in numbers]",

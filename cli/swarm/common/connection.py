@@ -20,18 +20,23 @@ from cli.swarm.common.retry import call_first
 
 
 def connect(
-    args: argparse.Namespace, *, changes: bool, accepts_any_release: bool = False, is_for_one_host: bool = False
+    args: argparse.Namespace,
+    *,
+    changes: bool,
+    accepts_any_release: bool = False,
+    is_for_one_host: bool = False,
+    needs_leader: bool = True,
 ) -> Client:
     """`changes`: the command changes the swarm, so it names a remote target first. `is_for_one_host`: no other manager
-    can stand in for that of a context. Raises as `resolve` and as a request, and NotSupported for a daemon that is too
-    old."""
+    can stand in for that of a context. Without `needs_leader`, any manager that responds will do. Raises as `resolve`
+    and as a request, and NotSupported for a daemon that is too old."""
     target = name_target_in_hints(args.host, args.context)
     if changes and (not target.is_local or (target.context and target.host != DEFAULT_HOST)):
         output.note(f"target: {target.name}")
         output.has_named_target = True
     with contextlib.ExitStack() as on_failure:
         if failover.has_managers(target) and not is_for_one_host:
-            probe = failover.choose_manager(target)
+            probe = failover.choose_manager(target, needs_leader=needs_leader)
             client, version = on_failure.enter_context(probe.client), probe.version
         else:
             client, version = on_failure.enter_context(Client(target)), None

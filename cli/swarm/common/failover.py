@@ -43,8 +43,9 @@ class _Info(Api):
 class Probe:
     """What one daemon says about its release and its swarm."""
 
-    def __init__(self, client: Client, manager: Manager | None = None) -> None:
+    def __init__(self, client: Client, manager: Manager | None = None, *, needs_leader: bool = True) -> None:
         self.client = client
+        self.needs_leader = needs_leader
         self.manager = manager or Manager(host=client.target.host)
         self.version: Components | None = None
         self.swarm = ManagerList()
@@ -57,14 +58,17 @@ class Probe:
         # A manager lists the nodes only after a leader with a majority has confirmed its state.
         read_nodes = partial(client.get, "/nodes", list[NodeView], filters={"role": ["manager"]})
         try:
-            with client.read_ahead([read_version, read_info, read_nodes]):
-                self.version, info, nodes = read_version(), read_info().swarm, read_nodes()
+            with client.read_ahead([read_version, read_info, *([read_nodes] if self.needs_leader else [])]):
+                self.version, info = read_version(), read_info().swarm
+                nodes = read_nodes() if self.needs_leader else []
             if info is None or info.cluster is None:
                 raise NotInSwarm("it is not a swarm manager")
             if swarm_id not in ("", info.cluster.id):
                 raise Conflict("it is a manager of another swarm")
         except ShoalError as error:
             self.error = error
+            return
+        if not self.needs_leader:
             return
         if target.url.scheme == "ssh":
             managers = managerlist.list_for_ssh(nodes, target.host, info.node_id)
@@ -113,10 +117,13 @@ class _Race:
         self._started.append(probe)
         threading.Thread(target=run, name="probe", daemon=True).start()
 
-    def start_others(self, target: Target, managers: Sequence[Manager], swarm_id: str) -> None:
+    def start_others(
+        self, target: Target, managers: Sequence[Manager], swarm_id: str, *, needs_leader: bool = True
+    ) -> None:
         for manager in managers:
             if (other := target.at(manager.host)) is not None:
-                self.start(Probe(Client(other._replace(may_prompt=False)), manager), swarm_id)
+                client = Client(other._replace(may_prompt=False))
+                self.start(Probe(client, manager, needs_leader=needs_leader), swarm_id)
 
     def wait(self, timeout_s: float | None) -> bool:
         """Returns whether a further probe has ended."""
@@ -143,11 +150,11 @@ def has_managers(target: Target) -> bool:
     return bool(target.context) and (target.url.scheme == "ssh" or has_certificate)
 
 
-def choose_manager(target: Target) -> Probe:
+def choose_manager(target: Target, *, needs_leader: bool) -> Probe:
     """The caller closes its client. Raises Unavailable if the context's manager does not respond and no other one
     serves. Its other errors are left to the command's own requests."""
     known, began = contextfile.read_managers(target), time.monotonic()
-    own = Probe(Client(target), known.find(target.host))
+    own = Probe(Client(target), known.find(target.host), needs_leader=needs_leader)
 
     def stays() -> bool:
         # A refusal, as of a revoked certificate, is the swarm's answer.
@@ -157,7 +164,8 @@ def choose_manager(target: Target) -> Probe:
         race.start(own)
         race.wait(HEAD_START_S)
         if not stays():
-            race.start_others(target, [entry for entry in known.managers if entry.host != target.host], known.swarm_id)
+            others = [entry for entry in known.managers if entry.host != target.host]
+            race.start_others(target, others, known.swarm_id, needs_leader=needs_leader)
         while not stays() and race.find_success() is None:
             has_responded = own in race.ended and not isinstance(own.error, Unreachable)
             if not race.wait(began + OTHERS_S - time.monotonic() if has_responded else None):
@@ -179,7 +187,8 @@ def choose_manager(target: Target) -> Probe:
                 f"using the manager {chosen.manager.name} instead of {own.manager.shown_name} ({reason}). To switch "
                 f"the context, also for docker, run: shoal node use {chosen.manager.name}"
             )
-    _remember(target, known, chosen)
+    if needs_leader:  # only then has it listed the managers
+        _remember(target, known, chosen)
     return chosen
 
 

@@ -159,8 +159,9 @@ class Deployment:
             )
         rows += summary.list_idle(plan)
         rows += [(withdrawal.subject, f"is no longer {withdrawal.what}") for withdrawal in self.planner.withdrawals]
+        is_untried = self._options.detach or bool(plan.replaced & plan.stopped)
         result = ResultBody(
-            result=Result.SUBMITTED if self._options.detach else Result.SUCCEEDED,
+            result=Result.SUBMITTED if is_untried else Result.SUCCEEDED,
             warnings=self.planner.warnings,
             variables=self.variables,
             addresses=summary.by_subject(rows),

@@ -39,7 +39,7 @@ from cli.swarm.deploy.model import (
 )
 from cli.swarm.deploy.notes import digest_note
 from cli.swarm.deploy.options import FileOptions
-from cli.swarm.deploy.plan import counts, pruning
+from cli.swarm.deploy.plan import counts, pruning, substitute
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.planner import Planner
 from cli.swarm.deploy.refusals import refusal
@@ -354,7 +354,10 @@ def _fit_to_nodes(
     if refusals:
         raise refusal("", refusals)
     availability = {node.id: node.spec["Availability"] for node in nodes}
-    hostnetworks.constrain_to_manager(client, stack, current, stack.this_node, availability)
+    placed = hostnetworks.constrain_to_manager(client, stack, current, stack.this_node, availability)
+    if placed and client.target.is_substitute:
+        what = "would get the host's network of another manager than that of the context"
+        raise refusal("", [f"{name} {what}. {substitute.ADVICE}" for name in placed])
     return [
         *notes,
         *differences.find_warnings(stack, current, len(nodes), images.health_checks(lookups, stack, current)),

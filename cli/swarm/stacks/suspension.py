@@ -76,6 +76,8 @@ def stop(words: Sequence[str]) -> str:
             return f"{names}: already stopped"
         with _explain_interruption(f"shoal stop {names} stops the rest, and shoal start {names} undoes it"):
             _stop_all(client, selection, args.timeout)
+    if any(selection.chosen[name].spec["TaskTemplate"].get("ContainerSpec", {}).get("Mounts") for name in running):
+        output.note("data with backups now gets one more. Keep its hosts running until shoal volume ls shows that")
     return consent.conclude(f"stopped {', '.join(selection.chosen)}", f"To resume, run shoal start {names}")
 
 
@@ -93,7 +95,9 @@ def start(words: Sequence[str]) -> str:
                     output.warn(f"{name} depends on {other}, which stays stopped")
         with _explain_interruption(f"shoal start {' '.join(selection.names)} starts the rest"):
             _start_all(client, selection, args.timeout)
-    return f"started {', '.join(selection.chosen)}"
+    if started := [name for name, service in selection.chosen.items() if service.stopped_at]:
+        return f"started {', '.join(started)}"
+    return f"{' '.join(selection.names)} was not stopped, and is running"
 
 
 def _parse(parser: Parser, words: Sequence[str]) -> argparse.Namespace:

@@ -116,13 +116,42 @@ async def a_version_that_fails_at_the_start_is_rolled_back_and_fails_the_command
     world = user.world
     await _begin(user, WEB, DATABASE)
     await stop(user, "shop_web")
-    world.project = Project((replace(WEB, build=2, broken=True), DATABASE))
-    await _succeeds(world, "deploy", TIMEOUT)
+    for build in (2, 3):
+        world.project = Project((replace(WEB, build=build, broken=True), DATABASE))
+        await _succeeds(world, "deploy", TIMEOUT)
+    assert (await _succeeds(world, "history", STACK)).count("submitted") == 2
+    await _succeeds(world, "scale", "shop_web=2")
     command = await start(user, STACK)
     assert command.status == 1
     assert "deployed during the stop has failed" in command.output
     await world.until_quiet()
-    assert [found.env["BUILD"] for found in world.containers("shop_web")] == ["1"] * 3
+    assert [found.env["BUILD"] for found in world.containers("shop_web")] == ["1"] * 2
+
+
+async def no_plan_starts_a_service_in_place_of_a_stopped_one_or_waits_for_it(user):
+    world = user.world
+    migration = Service("migrate", "job", restart="no")
+    web = replace(WEB, depends_on=("migrate",))
+    await _begin(user, web, migration, DATABASE, Service("queue", "worker"))
+    world.project = Project((web, migration, DATABASE))
+    await _succeeds(world, "deploy", TIMEOUT, "--prune")
+    await stop(user, "shop_store", "shop_migrate")
+    renamed, without_data = replace(DATABASE, name="pg"), Service("store", "worker", build=2)
+    for services, reason in (
+        ((web, migration, renamed), "would give its data to shop_pg"),
+        ((web, migration, without_data, renamed), "would give its data to shop_pg"),
+        ((replace(web, build=2), replace(migration, build=2), DATABASE), "would wait for shop_migrate"),
+    ):
+        world.project = Project(services)
+        refused = await world.shoal("deploy", TIMEOUT, "--prune")
+        assert refused.status == 1
+        assert reason in refused.output
+    await stop(user, STACK)
+    refused = await world.shoal("rollback", STACK, TIMEOUT)
+    assert "shop is stopped, and shop_queue would start" in refused.output, refused.output
+    await _starts(user, STACK)
+    world.observer.stopping = set()
+    await _succeeds(world, "deploy", TIMEOUT)
 
 
 async def the_data_of_a_stopped_service_can_be_moved_and_restored(user):
@@ -162,6 +191,7 @@ CASES = {
         a_stack_stops_in_order_stays_quiet_and_returns_as_it_was,
         a_deployment_updates_a_stopped_service_and_names_it,
         a_version_that_fails_at_the_start_is_rolled_back_and_fails_the_command,
+        no_plan_starts_a_service_in_place_of_a_stopped_one_or_waits_for_it,
         the_data_of_a_stopped_service_can_be_moved_and_restored,
         a_restored_site_keeps_its_stopped_services_and_their_data,
     )

@@ -22,17 +22,20 @@ from api.client.transport import SocketTransport
 from api.errors import KIND_HEADER, Forbidden, InvalidArgument, Unavailable
 from api.rules import managerlist
 from api.rules.managerlist import ManagerList
+from api.rules.specparts import with_constraints
 from api.types.access import ACCESS_PORT, IssuedCertificate
 from api.types.image import ImageBrief
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from api.types.swarm_views import NodeView
+from api.types.volumelocations import LOCATION_LABEL, Location
 from base import pem
 from ca.certificates import DAY_NS, create_client_root, issue_for_client, issue_for_server
 from cli.main import main
 from cli.swarm.access import context
 from cli.swarm.common import failover
 from cli.swarm.common.connection import connect
-from cli.swarm.deploy.model import IMAGE, IMAGE_ID, StackService
+from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService
+from cli.swarm.deploy.plan import substitute
 from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.deploy.translate import images
 from daemon import VERSION
@@ -320,9 +323,32 @@ def pin_image(*, local, running, is_substitute=True, builds=None):
 
 
 def test_an_image_name_of_the_contexts_manager_is_not_looked_up_on_another():
-    assert pin_image(local="old", running="live") == pin_image(local="", running="live") == ("live", True)
-    assert pin_image(local="live", running="live") == ("live", False)
     assert pin_image(local="new", running="live", builds={"app:latest": "private"}) == ("new", False)
     assert pin_image(local="new", running="live", is_substitute=False) == ("new", False)
-    with pytest.raises(InvalidArgument, match="shoal node use"):
-        pin_image(local="old", running="")
+    for local, running in (("old", "live"), ("", "live"), ("live", "live"), ("old", "")):
+        with pytest.raises(InvalidArgument, match="shoal node use"):
+            pin_image(local=local, running=running)
+
+
+@pytest.mark.parametrize(
+    ("constraints", "location", "is_refused"),
+    [
+        ([], Location(name="/srv/db", node_id="m2"), True),
+        ([], Location(name="/srv/db", node_id="m2", replaces="m2"), False),
+        ([], Location(name="/srv/db", node_id="w1"), False),
+        ([], Location(name="shop_data", node_id="m2"), False),
+        (["node.hostname==m2"], Location(name="/srv/db", node_id="m2"), False),
+    ],
+)
+def test_a_path_of_the_contexts_manager_is_not_moved_to_another(constraints, location, is_refused):
+    spec = with_constraints(ServiceSpec(name="db", labels={LOCATION_LABEL: location.name}), constraints)
+    stack = Stack(name="shop", services=[StackService(spec=spec, after=[])], this_node="m2")
+    assert bool(substitute.list_refusals(stack, {}, [location])) == is_refused
+
+
+def test_a_command_that_needs_no_leader_waits_for_none(swarm):
+    swarm.m1.errors["/nodes"] = "Unavailable"
+    assert chosen_host(needs_leader=False) == swarm.m1.url
+    assert known_names() == ["m1", "m2", "m3"]
+    swarm.m1.stop()
+    assert chosen_host(needs_leader=False) != swarm.m1.url

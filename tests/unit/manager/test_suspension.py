@@ -21,6 +21,9 @@ from manager.volumes.reservations import reservations_by_node
 from tests.support.controlapi import api
 from tests.support.feature_levels import Leader, at
 from tests.unit.manager import make
+from worker.engine.volumes.filters import make_matcher
+from worker.engine.volumes.model import VolumeRecord
+from worker.engine.volumes.pruning import VolumePruning
 
 NOW = 10**18
 NODES = {name: make.node(name) for name in ("n1", "n2")}
@@ -92,3 +95,12 @@ async def test_volumes_are_reserved_where_the_data_may_be(service, expected):
     await store.update(Component.CONTROL_API, lambda batch: batch.put(service))
     reserved = reservations_by_node(store.view())
     assert {node_id: list(volumes) for node_id, volumes in reserved.items()} == expected
+
+
+def test_a_reserved_volume_is_neither_pruned_nor_dangling():
+    pruning, is_dangling = VolumePruning.parse({"all": ["true"]}), make_matcher({"dangling": ["true"]})
+    unused, reserved = VolumeRecord(name="data"), VolumeRecord(name="data", services=("db",))
+    assert not pruning.may_remove(reserved)
+    assert not is_dangling(reserved)
+    assert pruning.may_remove(unused)
+    assert is_dangling(unused)

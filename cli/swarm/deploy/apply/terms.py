@@ -61,7 +61,8 @@ class Scope:
         self._inherited = planned & (selected | continued) & plan.current.keys()
         self._unrepaired = frozenset(name for revision in repeated if revision.failure for name in revision.addresses)
         gone = {spec.name for spec in earlier if spec.name in planned} - plan.current.keys() - plan.changed
-        self._removed = frozenset({*plan.removed_names, *gone})
+        # A stopped service has served no address, and its restoration would start it.
+        self._removed = frozenset({*plan.removed_names, *gone} - plan.stopped)
         self._specs = {name: plan.current[name].spec for name in self._inherited}
         self._specs |= {service.spec.name: plan.spec(service) for service in plan.stack.services}
         # The user expects whatever calls a server that is scaled to 0 to fail. Nothing calls a worker.

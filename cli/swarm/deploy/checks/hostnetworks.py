@@ -23,9 +23,11 @@ _USUAL_GATEWAY: Final = "172.18.0.1/16"
 
 def constrain_to_manager(
     client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str, nodes: Mapping[str, str]
-) -> None:
+) -> list[str]:
     """Keeps a new service with `network_mode: host` on this manager, to which its DNS names point. A running one stays
-    as it is placed, while its node is a member. `nodes`: their availability, by ID. Changes the specs."""
+    as it is placed, while its node is a member. `nodes`: their availability, by ID. Changes the specs, and returns the
+    names of those new services."""
+    placed = []
     active = [node_id for node_id, availability in nodes.items() if availability == "active"]
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
@@ -40,6 +42,8 @@ def constrain_to_manager(
         ):
             service.spec = with_constraints(spec, [NODE_IS + this_node])
             service.plan_lines.append(f"run {spec.name} on this manager, for its host's network")
+            placed.append(spec.name)
+    return placed
 
 
 def _may_have_data_elsewhere(client: Client, stack: Stack, service: StackService, this_node: str) -> bool:

@@ -23,7 +23,17 @@ from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
 from cli.swarm.deploy.notes import digest_note, group_notes
 from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.origin import describe_lost_commits
-from cli.swarm.deploy.plan import copycommands, dataplan, plantext, replacement, safeguards, sharedhosts, withdrawals
+from cli.swarm.deploy.plan import (
+    copycommands,
+    dataplan,
+    plantext,
+    replacement,
+    safeguards,
+    sharedhosts,
+    stopped,
+    substitute,
+    withdrawals,
+)
 from cli.swarm.deploy.plan.changes import Comparison
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.revert import Present, Revert
@@ -109,6 +119,9 @@ class Planner:
                 lines += dict.fromkeys(line for service in stack.services for line in service.plan_lines)
                 lines += plantext.merge_node_lines(data.lines)
             if not is_restore:
+                refusals += stopped.list_refusals(changes, data.handovers)
+                if self._client.target.is_substitute:
+                    refusals += substitute.list_refusals(stack, current, data.locations)
                 present = {name: service.spec for name, service in current.items()}
                 self.withdrawals = withdrawals.find(present, changes.changed_specs(), changes.removed_names)
                 self.withdrawals += self._find_disposed(present, changes)

@@ -82,9 +82,7 @@ def pin(
         return ""
     local = lookups.find_local_image(builds.get(with_default_tag(name), name))
     if lookups.client.target.is_substitute and with_default_tag(name) not in builds:
-        warning = _keep_image_of_absent_manager(service, current, local, pull=pull or service.pull)
-        if warning is not None:
-            return warning
+        _refuse_image_of_absent_manager(service, current, local, pull=pull or service.pull)
     if service.build and local is None:
         raise InvalidArgument(
             f"cannot deploy {service.spec.name}: the manager has no image {name}. Deploy without --no-build"
@@ -115,27 +113,19 @@ def pin(
     return ""
 
 
-def _keep_image_of_absent_manager(
+def _refuse_image_of_absent_manager(
     service: StackService, current: Deployed | None, local: ImageBrief | None, *, pull: bool
-) -> str | None:
-    """A name that was built or loaded by hand belongs to the context's manager. On the one that stands in for it, the
-    name may be missing, or stand for an old build. Returns a warning or "", and None for an image of a registry."""
+) -> None:
+    """A name that was built or loaded by hand belongs to the context's manager, where it may have got a new build. On
+    the one that stands in, it may be missing, or stand for an old build. Raises InvalidArgument for such a name."""
     name = service.spec.labels[IMAGE]
     is_local = service.build or (local is not None and not _digest_of(local, name))
-    is_same_name = current is not None and current.spec.labels.get(IMAGE) == name
-    running = current.spec.task_template.container_spec.labels.get(IMAGE_ID) if current and is_same_name else None
-    reason = f"the image {name} of the context's manager is out of reach"
-    if running and (is_local or not pull):
-        _set_image(service, name, {IMAGE_ID: running})
-        return (
-            "" if local and local.id == running else f"{service.spec.name}: keeps its present image, because {reason}"
-        )
-    if is_local:
+    was_local = current is not None and IMAGE_ID in current.spec.task_template.container_spec.labels
+    if is_local or (was_local and local is None and not pull):
         raise InvalidArgument(
-            f"cannot deploy {service.spec.name}: {reason}. Let the deployment build it, or choose a manager that has "
-            "it: shoal node use NODE"
+            f"cannot deploy {service.spec.name}: the image {name} of the context's manager is out of reach. Let the "
+            "deployment build it, or choose a manager that has it: shoal node use NODE"
         )
-    return None
 
 
 def _check_limit(lookups: ImageLookups, spec: ServiceSpec, image: str) -> None:
