@@ -19,6 +19,7 @@ nav:
       - guides/deploying.md
       - guides/command-line.md
       - guides/https.md
+      - guides/cdn.md
       - guides/secrets.md
       - guides/schedule.md
       - guides/availability.md
