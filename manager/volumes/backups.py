@@ -173,7 +173,13 @@ def plan_backups(
 
 
 def _after_stop(view: View, service: Service, status: BackupStatus) -> BackupStatus:
-    """A backup is due at once when the tasks of a stopped service have ended, so that its last writes are safe."""
+    """A backup is due at once when the tasks of a stopped service have ended, so that its last writes are safe. The
+    start cancels it until it has its local copy, which a starting container would make fail."""
+    if not service.stopped_at and status.served_stop:
+        status = replace(status, served_stop=0)
+        if status.checking or status.copied_at or (status.started_at and not status.run_id):
+            return status
+        return replace(status, run_id="", waiting="", started_at=max(status.taken_at, status.since))
     if not service.stopped_at or status.served_stop == service.stopped_at or status.run_id:
         return status
     if any(may_run(task) and not task.unreachable for task in view.tasks_of_service(service.id)):

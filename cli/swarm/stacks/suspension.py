@@ -190,7 +190,9 @@ def _stop_all(client: Client, selection: _Selection, timeout_s: int) -> None:
             outcome = wait_for_changes(changes, Poll(timeout_s), display, width)
             late += [*outcome.failed, *outcome.late]
     if late:
-        raise Conflict("\n".join(["not all tasks have ended:", *late]))
+        raise Conflict(
+            "\n".join(["the services stay stopped, but not all their tasks are known to have ended:", *late])
+        )
 
 
 def _read_stop(client: Client, service_id: str) -> Progress:
@@ -204,7 +206,7 @@ def _read_stop(client: Client, service_id: str) -> Progress:
     if is_pending or any(task.node_id in reporting for task in active):
         return Progress(phase=Phase.WORKING, text="stopping")
     if active:
-        return Progress(phase=Phase.DONE, text="stopped; tasks on a node that is down stop when it returns")
+        return Progress(phase=Phase.FAILED, text="a task on a node that is down may run until that node returns")
     return Progress(phase=Phase.DONE, text="stopped")
 
 

@@ -300,6 +300,7 @@ RULES: Final[dict[str, Rule]] = {
     "GET /secrets/{id}": _BY_SPEC,
     "GET /services": _BY_SPEC,
     "GET /services/{id}": _BY_SPEC,
+    "GET /swarm/stats": respond_as_reader,
     "GET /swarm/status": _BY_SERVICE,
     "GET /tasks": _BY_SERVICE,
     "GET /tasks/{id}": _BY_SERVICE,

@@ -35,7 +35,7 @@ def compute_stats(view: View, samples: Mapping[str, Mapping[str, Usage]], missin
 
 def _describe_service(view: View, service: Service, usages: Sequence[Usage]) -> ServiceStats:
     running = count_tasks(service, view.tasks_of_service(service.id)).running_tasks
-    cpus, memory_bytes = _sum_rates(usages)
+    cpus, memory_bytes = _sum_rates(usages if running else [])  # the sample may be from before the last task's end
     return ServiceStats(
         id=service.id,
         name=service.spec.name,

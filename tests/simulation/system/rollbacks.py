@@ -97,7 +97,7 @@ async def a_failed_atomic_deployment_while_a_canary_waits(user):
         command = await world.shoal("deploy", "--atomic", TIMEOUT)
         await world.until_quiet()
         assert (command.status, _builds(user, WEB)) == (1, builds), command.output
-    assert "returns to its promoted version" in command.output
+    assert "is rolled back to its promoted version" in command.output
 
 
 async def _fail_atomically(user, **changes):

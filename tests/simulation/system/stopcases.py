@@ -95,6 +95,28 @@ async def a_stack_stops_in_order_stays_quiet_and_returns_as_it_was(user):
     assert len(world.receivers.hook.messages) == messages
 
 
+async def a_quick_start_fails_no_backup_and_a_silent_node_fails_the_stop(user):
+    world = user.world
+    await _begin(user, WEB, DATABASE)
+    assert await back_up_site(user, random.Random(1))
+    for pause_s in (0, 0.1, 0.3, 1):
+        await stop(user, STACK)
+        await world.sleep(pause_s)
+        await _starts(user, STACK)
+        await world.sleep(30)
+        assert await world.inspect("/swarm/troubles") == []
+    user.power_off(world.containers("shop_store")[0].host)
+    await world.sleep(60)
+    await stop(user, STACK)
+    assert world.transcript[-1].status == 1
+    assert "may run until that node returns" in world.transcript[-1].output
+    await user.end_passing_faults()
+    await world.sleep(60)
+    assert not world.containers()
+    await _starts(user, STACK)
+    world.observer.stopping = set()
+
+
 async def a_deployment_updates_a_stopped_service_and_names_it(user):
     world = user.world
     worker = replace(QUEUE, restart="")
@@ -189,6 +211,7 @@ CASES = {
     case.__name__: case
     for case in (
         a_stack_stops_in_order_stays_quiet_and_returns_as_it_was,
+        a_quick_start_fails_no_backup_and_a_silent_node_fails_the_stop,
         a_deployment_updates_a_stopped_service_and_names_it,
         a_version_that_fails_at_the_start_is_rolled_back_and_fails_the_command,
         no_plan_starts_a_service_in_place_of_a_stopped_one_or_waits_for_it,

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import NotSupported
-from api.types.labelstate import SlotStatus
+from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.levels import LEVEL, OLDEST_LEVEL
 from api.types.objects import ManagerStatus, TaskState
 from api.types.swarm import ContainerSpec, GlobalService, Mount, ServiceMode, TaskSpec
@@ -17,6 +17,7 @@ from manager.orchestrator.plan import plan_service
 from manager.orchestrator.slots import Context
 from manager.store.transitions import Component
 from manager.suspension import start_service, stop_service
+from manager.volumes.backups import _after_stop
 from manager.volumes.reservations import reservations_by_node
 from tests.support.controlapi import api
 from tests.support.feature_levels import Leader, at
@@ -104,3 +105,11 @@ def test_a_reserved_volume_is_neither_pruned_nor_dangling():
     assert not is_dangling(reserved)
     assert pruning.may_remove(unused)
     assert is_dangling(unused)
+
+
+@pytest.mark.parametrize(("copied_at", "run_id"), [(0, ""), (NOW, "run")])
+async def test_the_start_cancels_the_last_backup_until_it_has_its_copy(copied_at, run_id):
+    store, _, _ = await api(*NODES.values())
+    status = BackupStatus(since=1, started_at=NOW, run_id="run", served_stop=NOW, copied_at=copied_at)
+    after = _after_stop(store.view(), make.service(), status)
+    assert (after.run_id, after.error, after.served_stop) == (run_id, "", 0)

@@ -22,7 +22,7 @@ from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
-from cli.swarm.deploy.model import File, mounts_of, written_sources_by_path
+from cli.swarm.deploy.model import IMAGE_ID, File, mounts_of, written_sources_by_path
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
 from cli.swarm.deploy.plan.specstack import build_stack, dependencies_of
 from cli.swarm.deploy.selection import select_services
@@ -61,7 +61,8 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
 
 def _is_same_release(earlier: RevisionView, later: RevisionView) -> bool:
     """Whether they differ only by restarts, by scaling outside a deployment, or by the location and the labels
-    that the first deployment after an upgrade has added. A rollback undoes none of these."""
+    that the first deployment after an upgrade has added. A rollback undoes none of these. Nor is it a release
+    if another manager has built the same commit again, as after the failure of the first one."""
     specs = {spec.name: spec for spec in earlier.services}
     if specs.keys() != {spec.name for spec in later.services}:
         return False
@@ -73,12 +74,26 @@ def _is_same_release(earlier: RevisionView, later: RevisionView) -> bool:
             spec = replace(spec, mode=now.mode)
         if (LOCATION_LABEL in spec.labels) != (LOCATION_LABEL in now.labels):
             spec = _with_present_data(spec, now)
+        commit = earlier.commit_of(spec.name)
+        if commit and not commit.endswith("+") and commit == later.commit_of(spec.name):
+            spec = _with_build_of_other_manager(spec, now)
         if (
             _normalize_template(spec) != _normalize_template(now)
             or replace(spec, task_template=now.task_template) != now
         ):
             return False
     return True
+
+
+def _with_build_of_other_manager(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
+    """Managers share no build cache. A new build on the same one was asked for, as with `--pull`."""
+    old, new = spec.task_template.pinned_image, now.task_template.pinned_image
+    if old is None or new is None or old.node_id == new.node_id:
+        return spec
+    container, present = spec.task_template.container_spec, now.task_template.container_spec
+    labels = container.labels | {key: value for key, value in present.labels.items() if key == IMAGE_ID}
+    task = replace(spec.task_template, container_spec=replace(container, labels=labels), pinned_image=new)
+    return replace(spec, task_template=task)
 
 
 def specs_before_deployment(

@@ -6,11 +6,12 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from api.errors import NotFound
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.stacks import Result, RevisionView, StackHistory
-from api.types.swarm import ServiceSpec
+from api.types.swarm import IMAGE_ID_LABEL, PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL
 from cli.swarm.deploy.model import IMAGE_ID
 from cli.swarm.deploy.plan import passwords, safeguards
@@ -77,6 +78,20 @@ def test_the_default_skips_revisions_that_a_rollback_could_not_change() -> None:
     assert target_of("s", revisions, None).number == 1
     failed = RevisionView(number=4, time="", result=Result.FAILED, services=runs[-1:])
     assert target_of("s", [*revisions, failed], None).number == 3
+
+
+@pytest.mark.parametrize(
+    ("commits", "manager", "expected"),
+    [("a b b", "m2", 1), ("a b b", "m1", 2), ("a b c", "m2", 2), ("a b+ b+", "m2", 2)],
+)
+def test_the_default_skips_the_commit_that_another_manager_has_built_again(commits, manager, expected) -> None:
+    revisions = []
+    for number, (commit, node_id) in enumerate(zip(commits.split(), ["m1", "m1", manager], strict=True), 1):
+        web, pin = spec("web", "web"), PinnedImage(id=f"sha256:{number}", node_id=node_id)
+        container = replace(web.task_template.container_spec, labels={IMAGE_ID_LABEL: pin.id})
+        web = replace(web, task_template=replace(web.task_template, container_spec=container, pinned_image=pin))
+        revisions.append(RevisionView(number=number, time="", commit=commit, result=Result.SUCCEEDED, services=[web]))
+    assert target_of("s", revisions, None).number == expected
 
 
 @pytest.mark.parametrize(("labels", "expected"), [({"shoal.scale": "2-9 cpu=60%"}, 1), ({}, 2)])
