@@ -108,6 +108,30 @@ def slot_volumes(view: View, service: Service, number: int) -> list[str]:
     return sorted(names)
 
 
+def is_superseded(service: Service, number: int, volume: str) -> bool:
+    """Whether the slot was scaled away, and a replica that has outlasted it has the same copy of the volume. The slot
+    keeps its home for its return, but is no user of that volume."""
+    slot = service.slots.get(number)
+    if slot is None or not slot.removed_at:
+        return False
+    return any(
+        other.home == slot.home and volume in volume_names(service, other_number)
+        for other_number, other in service.slots.items()
+        if not other.removed_at or other.removed_at > slot.removed_at
+    )
+
+
+def select_users(view: View, volume_set: VolumeSet) -> list[Member]:
+    """The members, without those that have left all their volumes to other replicas."""
+
+    def is_user(member: Member) -> bool:
+        service = view.service_named(member.service)
+        volumes = volume_names(service, member.slot) if service is not None else []
+        return service is None or not volumes or not all(is_superseded(service, member.slot, name) for name in volumes)
+
+    return list(filter(is_user, volume_set.members))
+
+
 def may_run(task: Task) -> bool:
     """Whether a node has the task, and has not reported its end."""
     return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING

@@ -63,9 +63,14 @@ def may_share(one: Writer, other: Writer) -> bool:
 
 
 def was_declared_single(writer: Writer, services: Iterable[Service]) -> bool:
-    """Whether nothing says that the data can have several writers. Without a file or a label, Docker's rules hold."""
-    spec, record = writer.spec, writer.record
-    if has_declared_replicas(spec, record) or not (record.is_from_file or writer.place.is_guarded):
+    """Whether a second writer is a fault. Without a file or a label, Docker's rules hold."""
+    return (writer.record.is_from_file or writer.place.is_guarded) and lacks_consent_to_share(writer, services)
+
+
+def lacks_consent_to_share(writer: Writer, services: Iterable[Service]) -> bool:
+    """Whether no count, label or partner shows that the program can share the data."""
+    spec = writer.spec
+    if has_declared_replicas(spec, writer.record):
         return False
     if httplabels.HOST in spec.labels:  # web applications are made to run in several replicas
         return False

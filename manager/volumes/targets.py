@@ -16,7 +16,7 @@ from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import OldCopyKind, VolumeSet
 from manager import canary
 from manager.data.locations import removal_hint
-from manager.data.membership import may_run, services_of
+from manager.data.membership import may_run, select_users, services_of
 from manager.data.places import describe_place
 from manager.data.volumesets import describe_loss
 from manager.data.writers import exclusive_rivals
@@ -54,7 +54,7 @@ def _next_tasks(view: View, volume_set: VolumeSet, *, recovery: bool) -> list[Ta
     """For each member, a task like the one that would start on another node. `recovery`: after a failover or a
     restore, which also changes the constraints that an earlier release has added."""
     tasks = []
-    for service, slot in services_of(view, volume_set):
+    for service, slot in services_of(view, replace(volume_set, members=select_users(view, volume_set))):
         task = _next_task(view, service, slot)
         if recovery and locations.has_earlier_constraint(view, service, volume_set.node_id):
             task = replace(task, spec=locations.without_node(task.spec, volume_set.node_id))

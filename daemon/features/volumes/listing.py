@@ -16,7 +16,7 @@ from api.types.volumesets import OldCopy, OldCopyKind, Progress, Transfer, Trans
 from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
 from base.clock import NS, rfc3339nano
 from manager.data import origins
-from manager.data.membership import may_run
+from manager.data.membership import is_superseded, may_run, select_users
 from manager.labels import backuppolicy
 from manager.labels.backuppolicy import bind_sources, has_backups
 from manager.labels.volumelabels import volume_names
@@ -79,7 +79,7 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
         for node_id, number, label in places:
             slot = service.slots.get(number)
             names = [
-                *volume_names(service, number),
+                *(name for name in volume_names(service, number) if not is_superseded(service, number, name)),
                 *(bind_sources(service, number) if has_backups(view, service) else ()),
             ]
             present = (
@@ -101,7 +101,7 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
     for volume_set in view.all(VolumeSet):
         present = origins.origins_of_set(volume_set)
         for entry in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
-            entry.current, entry.owners = True, _slot_names(volume_set)
+            entry.current, entry.owners = True, _slot_names(view, volume_set)
             entry.standby = _standby_view(view, volume_set, entry.name, present.get(entry.name, ""))
             entry.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
             entry.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _describe_failure(volume_set)
@@ -109,7 +109,7 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
                 entry.status = f"the volume {wrong}"
         for other in volume_set.other_copies:
             kind = "earlier standby copy" if is_standby_copy_name(other.name) else "other data"
-            row(other.node_id, other.name).status = f"{kind} of {', '.join(_slot_names(volume_set))}, not in use"
+            row(other.node_id, other.name).status = f"{kind} of {', '.join(_slot_names(view, volume_set))}, not in use"
         for old, name in old_copies(volume_set):
             row(old.node_id, name).status = _describe_old_copy(old)
     return sorted(rows.values(), key=lambda entry: (not entry.slots, entry.name, entry.node))
@@ -139,8 +139,8 @@ def _describe_failure(volume_set: VolumeSet) -> str:
     return f"the last {failed[0].kind.value} did not finish: {failed[0].error}" if failed else ""
 
 
-def _slot_names(volume_set: VolumeSet) -> list[str]:
-    return [f"{member.service}.{member.slot}" for member in volume_set.members]
+def _slot_names(view: View, volume_set: VolumeSet) -> list[str]:
+    return [f"{member.service}.{member.slot}" for member in select_users(view, volume_set)]
 
 
 def _describe_old_copy(old: OldCopy) -> str:
@@ -220,7 +220,7 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
         source_has_left=view.get(Node, volume_set.node_id) is None,
         target=view.node_name(transfer.target),
         volumes=volume_set.volumes,
-        slots=_slot_names(volume_set),
+        slots=_slot_names(view, volume_set),
         progress=_progress_view(transfer.progress),
         message=transfer.waiting,
         lost_since=time_text(standby.taken_at) if standby and transfer.kind is TransferKind.FAILOVER else "",

@@ -19,7 +19,7 @@ from manager.data.places import Place, describe_place, is_path, mounted_places, 
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import allows_sharing, replicas_may_share
-from manager.data.writers import Writer, keeps_writing, was_declared_single
+from manager.data.writers import Writer, keeps_writing, lacks_consent_to_share, was_declared_single
 from manager.labels import disposable
 from manager.labels.definitions import is_replicated, stays_with_data
 
@@ -117,14 +117,16 @@ def _check_second_writer(plan: Plan, service: Planned, places: list[Place]) -> N
 
 def _check_scaled_writers(plan: Plan, service: Planned, places: list[Place], nodes: int) -> None:
     """A count in a file declares that the program runs in several replicas, and `shoal scale` does not. So it must not
-    cause the fault `two-writers`. `nodes`: over how many the replicas spread."""
+    cause the fault `two-writers`, nor give any data its first second writer. `nodes`: over how many the replicas spread."""
     placement = service.spec.task_template.placement
     is_one_per_node = service.replicas <= nodes or (placement is not None and placement.max_replicas == 1)
     if is_one_per_node or service.before is None or service.replicas <= replicas_of(service.before.spec):
         return
     servers = list(filter(keeps_writing, plan.others))
+    # A database is as easy to corrupt if a `docker` command has created it.
+    is_single = lacks_consent_to_share if established_count(plan, service) == 1 else was_declared_single
     for place in places:
-        if not is_adopted(place.mount) and was_declared_single(Writer(service.spec, service.record, place), servers):
+        if not is_adopted(place.mount) and is_single(Writer(service.spec, service.record, place), servers):
             _refuse_second_writer(plan, service, place)
             return
 

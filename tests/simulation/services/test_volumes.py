@@ -13,6 +13,7 @@ from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.objects import TaskState
 from api.types.secret import DependencySpec
 from api.types.swarm import Mount
+from daemon.features.volumes.listing import list_volumes
 from manager.controlapi.secrets import DependencyMutations
 from manager.problems.rules import check_service
 from tests.simulation.services.scenarios import spec_of
@@ -63,6 +64,28 @@ def test_services_that_share_a_volume_start_on_one_node_and_move_together(swarm)
     (new,) = {*swarm.nodes(), *swarm.nodes("worker")}
     assert new != home
     assert len(swarm.nodes("worker")) == 2
+
+
+def listed_users(swarm):
+    return [(row.slots, row.owners) for row in list_volumes(swarm.store.view(), {}) if row.slots]
+
+
+def test_a_replica_that_was_scaled_away_is_no_user_of_a_shared_volume(swarm):
+    swarm.create(spec_of(MOVE | {"shoal.share-volumes": "true"}, mount=LOCAL, constraint="node.id==n1"))
+    swarm.update(with_replicas, 2)
+    assert listed_users(swarm) == [(["web.1", "web.2"], ["web.1", "web.2"])]
+    swarm.update(with_replicas, 1)
+    assert listed_users(swarm) == [(["web.1"], ["web.1"])]
+    swarm.update(with_constraint, "node.id==n2", wait_s=30)
+    assert swarm.nodes() == ["n2"]
+    swarm.update(with_replicas, 0)
+    assert listed_users(swarm) == [(["web.1"], ["web.1"])]
+
+
+def test_a_replica_that_was_scaled_away_keeps_a_volume_of_its_own(swarm):
+    swarm.create(spec_of(MOVE, mount=PER_SLOT, replicas=2, constraint="node.id==n1"))
+    swarm.update(with_replicas, 1)
+    assert [slots for slots, _ in listed_users(swarm)] == [["web.1"], ["web.2"]]
 
 
 def test_a_failed_move_tries_another_node_and_then_waits_with_the_reasons(swarm):

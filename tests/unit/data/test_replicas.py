@@ -103,6 +103,20 @@ def test_scaling_refuses_what_would_be_two_writers(services, is_fault):
     assert bool(list(data_problems(swarm.view))) == is_fault
 
 
+@pytest.mark.parametrize(
+    ("service", "is_refused"),
+    [(SINGLE, True), (at("v", on=ON_W1, replicas=2), False), (at("v", on=ON_W1, labels={SHARE_LABEL: "true"}), False)],
+    ids=["one writer", "created with two", "the label"],
+)
+def test_scaling_gives_no_second_writer_to_a_service_of_a_docker_command(service, is_refused):
+    swarm = Swarm()
+    (spec,) = specs_of({"db": service})
+    swarm.run(spec, ["w1"] * spec.mode.replicated.replicas)
+    stored = swarm.view.service_named("s_db")
+    swarm.put(replace(stored, data=replace(stored.data, is_from_file=False)))
+    assert bool(texts(scale(swarm, 3), RefusalCode.SECOND_WRITER)) == is_refused
+
+
 def test_more_replicas_than_nodes_would_share_one():
     swarm = running(at("v"))
     assert not scale(swarm, 3, allow_empty=True).refusals
