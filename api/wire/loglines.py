@@ -2,12 +2,24 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from typing import Final
 from urllib.parse import quote_plus
 
 import msgspec
 
 from base.clock import rfc3339nano, timestamp
+
+_CONTROL: Final = re.compile(
+    r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[ -/]*[0-~])|[\x00-\x08\x0a-\x1f\x7f-\x9f]"
+)
+
+
+def visible_text(line: str) -> str:
+    """The line without escape sequences and control characters: what a reader sees, and so what a search matches.
+    The web UI's `logtext.js` has the same rule."""
+    return line if line.isprintable() else _CONTROL.sub("", line)
 
 
 def details_of(attributes: Mapping[str, str]) -> bytes:

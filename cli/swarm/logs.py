@@ -20,6 +20,7 @@ from api.types.labels import STACK_LABEL
 from api.types.logs import LogBatchView
 from api.types.logsearch import LogSearchMessage
 from api.types.swarm_views import NodeView, ServiceView, TaskView
+from api.wire.loglines import visible_text
 from base.clock import NS, parse_time, rfc3339nano
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
@@ -33,7 +34,6 @@ QUIET_S: Final = 0.2
 HOLD_S: Final = 2.0
 """With --follow, lines are held back to be sorted: until none has come for `QUIET_S`, but no longer than this."""
 COLOURS: Final = ("36", "33", "32", "35", "34")
-_CONTROL: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|[\x00-\x08\x0a-\x1f\x7f-\x9f]")
 
 
 class Line(NamedTuple):
@@ -188,7 +188,11 @@ def _print_logs(
 
 
 def _filter_lines(lines: Sequence[Line], pattern: re.Pattern[str] | None) -> list[Line]:
-    return [line for line in lines if pattern is None or pattern.search(line.data.decode(errors="replace"))]
+    return [line for line in lines if pattern is None or pattern.search(_text_of(line))]
+
+
+def _text_of(line: Line) -> str:
+    return visible_text(line.data.decode(errors="replace"))
 
 
 def _stream_batches(client: Client, query: dict[str, object]) -> Iterator[LogBatchView | None]:
@@ -290,7 +294,7 @@ class _Printer:
         }
         try:
             for line in sorted(lines, key=lambda line: line.time):
-                data = _CONTROL.sub("", line.data.decode(errors="replace")).encode() if terminal else line.data
+                data = _text_of(line).encode() if terminal else line.data
                 stamp = f"{rfc3339nano(line.time)} ".encode() if self._timestamps else b""
                 sys.stdout.buffer.write(prefixes[line.source] + stamp + data + b"\n")
             sys.stdout.buffer.flush()

@@ -22,6 +22,7 @@ from typing import Final
 import msgspec
 
 from api.types.logsearch import LoggedTask, LogMatches, LogSearch, MatchedLine
+from api.wire.loglines import visible_text
 from base import decoding
 from worker.engine.logs.entries import LogLine, Selection, parse_all
 from worker.engine.logs.reader import MAX_LINE, LogReader
@@ -68,7 +69,7 @@ def _find_matches(task: LoggedTask, path: Path, search: LogSearch) -> Iterator[L
     try:
         for line in _read_tail(path, search):
             text = line.log.removesuffix("\n").removesuffix("\r")
-            if pattern.search(text):
+            if pattern.search(visible_text(text)):
                 batch.append(MatchedLine(time=line.time, text=text, stderr=line.stream == "stderr"))
                 size += len(text) + len(line.time)
                 if size >= BATCH_CHARACTERS:

@@ -89,6 +89,13 @@ async def test_a_search_selects_tasks_and_lines(node):
     assert await node.lines(since_ns=parse_time(present.time)) == [present.text]
 
 
+async def test_a_search_matches_the_text_without_its_colors(node):
+    colored = "\x1b[31mERROR\x1b(B\x1b[m disk full"
+    node.run("a", colored, "ERROR in 31m")
+    assert await node.lines(pattern="^ERROR disk full$") == [colored]
+    assert await node.lines(pattern="31m") == ["ERROR in 31m"]
+
+
 async def test_only_readable_logs_of_tasks_are_kept(node):
     node.run("a", "a user's container with a task's labels", name="mine")
     node.run("b", "not for reading", driver="none")
