@@ -99,6 +99,8 @@ class SwarmVolume(Api, kw_only=True):
     """The Compose project that has created it."""
     standby: StandbyView | None = None
     transfer: TransferView | None = None
+    move_targets: list[str] = []
+    """The IDs of the nodes to which it can move now, the best first."""
 
 
 class SwarmVolumes(Api, kw_only=True):

@@ -89,6 +89,14 @@ def why_unmovable(view: View, volume_set: VolumeSet) -> str:
     return ""
 
 
+def list_move_targets(view: View, volume_set: VolumeSet) -> list[str]:
+    """The nodes for which a user's request for a move would be accepted now, the best first."""
+    is_movable = any(has_move_policy(service.spec.labels) for service, _ in services_of(view, volume_set))
+    if not is_movable or volume_set.transfer is not None or why_unmovable(view, volume_set):
+        return []
+    return rank_candidates(view, volume_set)[0]
+
+
 def other_users(view: View, volume_set: VolumeSet, members: Collection[str]) -> Iterator[tuple[str, str]]:
     """The services besides these that use one of the set's volumes on its node, or are bound to return there."""
     for service in view.all(Service):

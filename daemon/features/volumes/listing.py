@@ -25,6 +25,7 @@ from manager.volumes.defaultbackups import describe_owners, find_owners
 from manager.volumes.locations import find_constrained_services
 from manager.volumes.problems import may_take_writes
 from manager.volumes.repositorychecks import describe_damage
+from manager.volumes.targets import list_move_targets
 from manager.volumes.wayback import describe_way_back
 
 UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"
@@ -99,9 +100,10 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
                     if rank >= ranks.setdefault((node_id, entry.name), rank):
                         entry.backup, ranks[node_id, entry.name] = backup, rank
     for volume_set in view.all(VolumeSet):
-        present = origins.origins_of_set(volume_set)
+        present, targets = origins.origins_of_set(volume_set), list_move_targets(view, volume_set)
         for entry in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
             entry.current, entry.owners = True, _slot_names(view, volume_set)
+            entry.move_targets = targets
             entry.standby = _standby_view(view, volume_set, entry.name, present.get(entry.name, ""))
             entry.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
             entry.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _describe_failure(volume_set)

@@ -88,6 +88,17 @@ def test_a_replica_that_was_scaled_away_keeps_a_volume_of_its_own(swarm):
     assert [slots for slots, _ in listed_users(swarm)] == [["web.1"], ["web.2"]]
 
 
+@pytest.mark.parametrize(
+    ("labels", "constraint", "count"),
+    [(MOVE, "node.id!=n3", 1), (MOVE, "node.id==n1", 0), ({"shoal.volumes": "stay"}, "node.id!=n3", 0)],
+)
+def test_the_listing_has_the_nodes_to_which_a_volume_can_move(swarm, labels, constraint, count):
+    swarm.create(spec_of(labels, mount=LOCAL, constraint=constraint))
+    (row,) = list_volumes(swarm.store.view(), {})
+    assert len(row.move_targets) == count
+    assert not {row.node_id, "n3"} & set(row.move_targets)
+
+
 def test_a_failed_move_tries_another_node_and_then_waits_with_the_reasons(swarm):
     swarm.create(spec_of(MOVE, mount=LOCAL))
     (task,) = serving(swarm)
