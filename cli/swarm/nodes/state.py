@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotFound
+from api.rules.drain import describe_outage
 from api.types.labels import SSH
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.servicestatus import ServiceReport
@@ -134,12 +135,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     def drain_warnings(self, node: NodeView) -> Iterator[str]:
         """For the services without volumes that have all their tasks on the node."""
         for service in self.services_only_on(node):
-            if service.mode != "replicated" or service.volumes is not None:
-                continue
-            if any((task.spec.get("Placement") or {}).get("Constraints") for task in self._tasks_of(service)):
-                yield f"{service.name} will be down unless another node meets its constraints"
-            elif service.id not in self.start_first:
-                yield f"{service.name} will be down while it moves, because its update order is not start-first"
+            yield from describe_outage(service, self._tasks_of(service), self.start_first)
 
     def unprotected_data_on(self, node: NodeView) -> list[str]:
         """The services with a writable volume on the node whose tasks may start elsewhere without it."""

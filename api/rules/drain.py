@@ -1,0 +1,19 @@
+"""What a drain does to the services without data. `shoal node` and the web UI both show it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from api.types.servicestatus import ServiceReport
+from api.types.swarm_views import TaskView
+
+
+def describe_outage(service: ServiceReport, tasks: Sequence[TaskView], start_first: Collection[str]) -> Iterator[str]:
+    """For a service that has all its running `tasks` on the node. `start_first`: the IDs of the services with that
+    update order."""
+    if service.mode != "replicated" or service.volumes is not None:
+        return
+    if any((task.spec.get("Placement") or {}).get("Constraints") for task in tasks):
+        yield f"{service.name} will be down unless another node meets its constraints"
+    elif service.id not in start_first:
+        yield f"{service.name} will be down while it moves, because its update order is not start-first"
