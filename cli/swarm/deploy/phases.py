@@ -55,8 +55,8 @@ from cli.swarm.deploy.values import hint
 from cli.swarm.deploy.values.reader import Reader
 
 NOT_BUILT = (
-    "keeps its image, because --no-build builds nothing. To deploy changed sources, or what a dry run has shown, "
-    "leave out --no-build"
+    "keeps its image, because this deployment builds none. To deploy changed sources, or what a dry run has shown, "
+    "run shoal deploy in the project's directory"
 )
 
 

@@ -234,7 +234,7 @@ def test_no_build_says_that_it_does_not_use_a_dry_run(project: Project) -> None:
     project.deploy("s")
     release(project, "2")
     project.deploy("s", "--dry-run")
-    assert "changed sources, or what a dry run has shown, leave out --no-build" in project.deploy("s", "--no-build")
+    assert "keeps its image, because this deployment builds none" in project.deploy("s", "--no-build")
 
 
 def test_a_warning_does_not_replace_the_last_line_of_a_plan(project: Project) -> None:

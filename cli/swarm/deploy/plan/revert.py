@@ -54,6 +54,11 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
             skipped = earlier.pop()
             if skipped.rollback_to:  # what that rollback has undone is no target either
                 earlier = [revision for revision in earlier if revision.number <= skipped.rollback_to]
+    if not earlier and present != revisions[-1].number:
+        raise NotFound(
+            f"{stack} is back at revision {present}, and has no earlier release: choose a revision of shoal history "
+            f"{stack}"
+        )
     if not earlier:
         raise NotFound(f"{stack} has no earlier revision that succeeded: choose one of shoal history {stack}")
     return earlier[-1]

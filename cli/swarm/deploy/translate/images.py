@@ -83,7 +83,8 @@ def pin(
     local = lookups.find_local_image(builds.get(with_default_tag(name), name))
     if service.build and local is None:
         raise InvalidArgument(
-            f"cannot deploy {service.spec.name}: the manager has no image {name}. Deploy without --no-build"
+            f"cannot deploy {service.spec.name}: the manager has no image {name}, and this deployment builds none. "
+            "To build it, run shoal deploy in the project's directory"
         )
     digest = _digest_of(local, name) if local is not None else ""
     if local is not None and (service.build or not digest):
