@@ -7,6 +7,7 @@ import shlex
 CHECKS = {
     "lint": (".venv/bin/ruff", "check", "."),
     "format": (".venv/bin/ruff", "format", "--check", "."),
+    "lint-ui": (".tools/biome/biome", "ci", "--colors=off", "--error-on-warnings"),
     "types": (".venv/bin/mypy",),
     "imports": (".venv/bin/lint-imports",),
 }
