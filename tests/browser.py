@@ -120,6 +120,8 @@ class Tab:
         self._socket = socket
         self._ids = itertools.count(1)
         self.complaints: list[str] = []
+        self.questions: list[str] = []
+        """The kinds of the browser's own dialogs, such as `beforeunload`. Each is accepted."""
 
     async def call(self, method: str, **arguments: Any) -> dict[str, Any]:
         """A command of the protocol. One at a time."""
@@ -134,6 +136,10 @@ class Tab:
                     assert "error" not in message, f"{method}: {message['error']}"
                     return dict(message["result"])
                 self._note(message)
+                if message.get("method") == "Page.javascriptDialogOpening":  # the page's script waits for the answer
+                    self.questions.append(message["params"]["type"])
+                    answer = {"method": "Page.handleJavaScriptDialog", "params": {"accept": True}}
+                    await self._socket.send_json({"id": next(self._ids), **answer})
 
     def _note(self, message: dict[str, Any]) -> None:
         event_params = message.get("params", {})
@@ -171,6 +177,22 @@ class Tab:
     async def until_text(self, text: str, timeout_s: float = WAIT_S) -> None:
         """Wait until the page shows these words."""
         await self.until(f"document.body?.innerText.includes({json.dumps(text)})", timeout_s)
+
+    async def until_in(self, selector: str, text: str, *, without: str = "\0") -> None:
+        """Wait until an element shows this text."""
+        shown = f"(document.querySelector({json.dumps(selector)})?.innerText ?? '')"
+        await self.until(
+            f"{shown}.includes({json.dumps(text)}) && !{shown}.includes({json.dumps(without)})", DEADLINE_S
+        )
+
+    async def go(self, place: str) -> None:
+        """To a view of the web UI, once it has started."""
+        await self.until_in("#link", "Live")
+        await self.run(f"location.hash = {json.dumps(f'#/{place}')}")
+
+    async def reload(self) -> None:
+        await self.run("window.isOld = true; setTimeout(() => location.reload())")
+        await self.until("!window.isOld")
 
     async def click(self, selector: str, text: str = "") -> None:
         """Click on the first element that shows this text, once it can be clicked and stays where it is. What appears

@@ -144,6 +144,8 @@ def _run_command(
                 if foreign and process.returncode is None:
                     os.killpg(process.pid, signal.SIGKILL)  # with Compose, which may be the one that blocks
                 process.kill()
+    # The writer of the file does not know this directory.
+    output, errors = (text.replace(f"{directory}/", "").replace(directory, ".") for text in (output, errors))
     if process.returncode:
         raise InvalidArgument(errors.strip() or f"{name} exited with {process.returncode}")
     return output, errors

@@ -20,6 +20,7 @@ from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 
 _DONE = {"create": "made", "update": "updated", "remove": "removed"}
+_KINDS = ("networks", "secrets", "configs", "services")
 
 
 def dry_run(
@@ -54,7 +55,9 @@ def format_plan(
     changes: Sequence[Change], results: Sequence[PlannedResult], *, show_values: bool = False
 ) -> Iterator[str]:
     """A line for each object to be made, removed or refused, and for each service its changes. Pure."""
-    for change, result in zip(changes, results, strict=True):
+    # The docker CLI sends the objects of a kind in an order that varies, and a confirmed plan must stay the same.
+    pairs = sorted(zip(changes, results, strict=True), key=lambda pair: (_KINDS.index(pair[0].kind), pair[1].name))
+    for change, result in pairs:
         what = f"{change.kind.removesuffix('s')} {result.name}"
         if result.error:
             immutable = change.verb == "update" and change.kind in ("secrets", "configs")

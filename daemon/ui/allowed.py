@@ -32,6 +32,7 @@ _READS = (
 _CHANGES = (
     f"services/{_REF}/(update|promote)",
     f"swarm/stacks/{_REF}/data-plan",
+    "swarm/plan",
     "swarm/volumes/(backup|snapshots|move)",
     "swarm/alerts/silences",
     f"nodes/{_REF}/update",

@@ -29,6 +29,7 @@ from base.ipc.socketpairs import PairServer
 from base.supervise import run_alongside
 from daemon.ui import wire
 from daemon.ui.allowed import is_allowed
+from daemon.ui.drain import plan_drain
 from daemon.ui.feed import stream_feed
 from daemon.ui.sessions import Session, Sessions
 from daemon.ui.stacks import StackFile, Stacks
@@ -123,6 +124,8 @@ class UiBackend:
             await self._perform_change(what, _describe_user(request, session), line)
         elif isinstance(what, wire.Call):
             await _run_until_disconnect(line, self._read(what, line))
+        elif isinstance(what, wire.PlanDrain):
+            await _run_until_disconnect(line, _reply_with(line, partial(plan_drain, self._api, what.node_id)))
         elif isinstance(what, wire.Terminal):
             if not is_allowed("GET", f"{what.place}/logs"):
                 raise NotFound(f"invalid terminal target: {what.place}")

@@ -113,6 +113,7 @@ class UiServer:
             Route("POST", "/stacks/{name}/{verb:plan|deploy|remove}", self._serve_stack),
             Route("GET", "/stacks/{name}/revisions/{number}", self._serve_revision),
             Route("POST", "/stacks/{name}/rollback", self._roll_back),
+            Route("GET", "/nodes/{id}/drain-plan", self._plan_drain),
             *(Route(method, "/api/{path:.+}", self._call_daemon_api) for method in ("GET", "POST", "DELETE")),
         ]
         self.app = App(routes, server_name="Shoal", names=names)
@@ -176,6 +177,9 @@ class UiServer:
         wanted = await read_json(request, RollbackBody)
         what = wire.RollBack(request.match_info["name"], wanted.revision, wanted.confirmed)
         return await self._relay_response(request, what)
+
+    async def _plan_drain(self, request: web.Request) -> web.StreamResponse:
+        return await self._relay_response(request, wire.PlanDrain(request.match_info["id"]))
 
     async def _serve_terminal(self, request: web.Request) -> web.StreamResponse:
         """Open a shell in a container of this host, or of a task. A websocket can't have the web UI's header, so the

@@ -1,8 +1,5 @@
 """Stacks of the swarm: deploying them from compose files, rolling them back and removing them.
 
-The managers keep no compose file, so the web UI keeps the file of each stack in a config of the swarm. The config
-belongs to the stack, and is removed with it.
-
 The commands of `shoal` run as subprocesses, so that the web UI has the same checks as the command line.
 Without Compose, `docker stack deploy` reads a file, but never for a stack of `shoal deploy`.
 """
@@ -10,8 +7,7 @@ Without Compose, `docker stack deploy` reads a file, but never for a stack of `s
 from __future__ import annotations
 
 import asyncio
-import base64
-import hashlib
+import contextlib
 import re
 import threading
 from collections.abc import Callable, Sequence
@@ -33,13 +29,10 @@ from api.rules import confirmedplan, revisiondiff
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
 from api.types.stacks import StackHistory
-from api.types.swarm_views import SpecView
 from api.types.volumelocations import LOCATION_LABEL
 from base.offload import Pool
-from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
+from daemon.ui import handchanges, stackfiles
 
-SOURCE = "shoal.stack.file"
-"""Label of the config with a stack's compose file."""
 COMMANDS_MAX = 8
 """Plans, deployments, rollbacks and removals that run at the same time."""
 DEPLOY = ("deploy", f"--file={FILE}", "--prune", "--no-build", "--no-project-mounts")
@@ -54,6 +47,8 @@ class StackFile(Api):
     """The body of `POST /stacks/{name}/plan` and `/deploy`, and the response to `GET /stacks/{name}`."""
 
     file: str = ""
+    failed: str = ""
+    """In the response: the file of a later deployment that has failed."""
     fallback: str = ""
     """In the response: why `docker stack deploy` reads the file; empty if `shoal deploy` does."""
     refusal: str = ""
@@ -81,14 +76,16 @@ class Stacks:
         self._running = 0
 
     async def read_file(self, name: str) -> StackFile:
-        """The compose file of the latest deployment from the web UI; empty if there was none."""
-        configs = await self._source_configs(name)
-        latest = max(configs, key=lambda config: config.created_at, default=None)
-        text = base64.b64decode(latest.spec["Data"]).decode() if latest is not None else ""
+        """The compose files of the latest deployments from the web UI; empty if there was none."""
+        found = StackFile(
+            file=await stackfiles.read_file(self._api, name, stackfiles.DEPLOYED),
+            failed=await stackfiles.read_file(self._api, name, stackfiles.FAILED),
+        )
         try:
-            return StackFile(file=text, fallback=await self._fallback_reason(name))
+            found.fallback = await self._fallback_reason(name)
         except Conflict as error:
-            return StackFile(file=text, refusal=error.message)
+            found.refusal = error.message
+        return found
 
     async def _fallback_reason(self, name: str) -> str:
         """Why `shoal deploy` cannot run; empty if it can. Raises Conflict if no other command may take its place."""
@@ -110,8 +107,11 @@ class Stacks:
         return await self._api.call("GET", f"swarm/stacks/{name}/revisions", StackHistory, query=f"specs={int(specs)}")
 
     async def changes(self, name: str, number: str) -> list[revisiondiff.Change]:
-        """What `shoal history NAME NUMBER` prints. Raises NotFound."""
-        revisions = (await self._fetch_history(name, specs=True)).revisions
+        """What `shoal history NAME NUMBER` prints; for `present`, the changes by hand since. Raises NotFound."""
+        history = await self._fetch_history(name, specs=True)
+        if number == "present":
+            return handchanges.list_hand_changes(history)
+        revisions = history.revisions
         revision = next((revision for revision in revisions if str(revision.number) == number), None)
         if revision is None:
             raise NotFound(f"{name} has no revision {number}")
@@ -124,7 +124,7 @@ class Stacks:
 
     async def plan(self, name: str, wanted: StackFile) -> Plan:
         """Raises as `deploy`."""
-        _check_storable(name, wanted.file)
+        stackfiles.check_storable(name, wanted.file)
         if fallback := await self._fallback_reason(name):
             changes = await self._run_in_thread(partial(self._plan_deployment, name, wanted.file))
             shown = [_fallback_warning(fallback), *(changes or ["nothing would change"])]
@@ -147,35 +147,53 @@ class Stacks:
         Raises InvalidArgument for a file that cannot be stored, or with the CLI's error message; Unavailable if too
         many commands are running, or if this one does not finish; Conflict as `_fallback_reason`.
         """
-        _check_storable(name, wanted.file)
+        stackfiles.check_storable(name, wanted.file)
+        if is_fallback := bool(await self._fallback_reason(name)):
+            await self._require_plan(name, wanted.file, confirmed)
         output = []
-        if await self._fallback_reason(name):
-            if confirmed is not None:  # docker stack deploy takes no lock, so this is the latest possible check
-                confirmedplan.require(
-                    confirmed, await self._run_in_thread(partial(self._plan_deployment, name, wanted.file)), name
-                )
-            await self._run_in_thread(
-                partial(run_docker_stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user)
-            )
-        else:
-            output = await self._run_shoal([*DEPLOY, name], wanted.file, author, confirmed)
         try:
-            await self._save_file(name, wanted.file)
+            if is_fallback:
+                words = ["deploy", "--prune", "-c", "-", name]
+                await self._run_in_thread(partial(run_docker_stack, self._socket, words, wanted.file, self._user))
+            else:
+                output = await self._run_shoal([*DEPLOY, name], wanted.file, author, confirmed)
+        except ShoalError:
+            with contextlib.suppress(ShoalError):  # the browser keeps a file that is not stored
+                await self._save_failed_file(name, wanted.file)
+            raise
+        try:
+            await stackfiles.save_file(self._api, name, stackfiles.DEPLOYED, wanted.file)
         except ShoalError as error:
             raise Upstream(
                 f"the stack is deployed, but its compose file could not be stored: {error.message}"
             ) from error
         return output
 
+    async def _require_plan(self, name: str, text: str, confirmed: str | None) -> None:
+        """docker stack deploy takes no lock, so this is the latest possible check. Raises Conflict."""
+        if confirmed is not None:
+            plan = await self._run_in_thread(partial(self._plan_deployment, name, text))
+            confirmedplan.require(confirmed, plan, name)
+
+    async def _save_failed_file(self, name: str, text: str) -> None:
+        """Not for a stack that has never come to exist: no page would lead to its config."""
+        history = await self._fetch_history(name, specs=True)
+        if history.revisions or history.present:
+            await stackfiles.save_file(self._api, name, stackfiles.FAILED, text)
+
     async def plan_rollback(self, name: str, revision: int) -> Plan:
-        """`revision`: 0 lets the command choose. Raises as `roll_back`."""
+        """`revision`: 0 undoes the last change, also one by hand. Raises as `roll_back`."""
         await self._refuse_during_deployment(name, "rolled back", SERVICE_ROLLBACK)
-        return await self._dry_run(_rollback_arguments(name, revision))
+        return await self._dry_run(await self._rollback_arguments(name, revision))
 
     async def roll_back(self, name: str, revision: int, confirmed: str, author: str) -> list[str]:
         """Returns the output. Raises InvalidArgument with the command's error message; Conflict during a deployment."""
         await self._refuse_during_deployment(name, "rolled back", SERVICE_ROLLBACK)
-        return await self._run_shoal(_rollback_arguments(name, revision), author=author, plan=confirmed)
+        return await self._run_shoal(await self._rollback_arguments(name, revision), author=author, plan=confirmed)
+
+    async def _rollback_arguments(self, name: str, revision: int) -> list[str]:
+        revision = revision or handchanges.choose_target(await self._fetch_history(name, specs=True))
+        return ["rollback", name, *([str(revision)] if revision else [])]
 
     async def _refuse_during_deployment(self, name: str, undone: str, advice: str = "") -> None:
         """The command would wait for the lock, and its user would not see why."""
@@ -224,48 +242,6 @@ class Stacks:
             self._running -= 1
             cancelled.set()
 
-    async def _save_file(self, name: str, text: str) -> None:
-        """The new file first, so that at no time there is none."""
-        data, old = text.encode(), await self._source_configs(name)
-        title = _config_name(name, data)
-        if all(config.spec["Name"] != title for config in old):
-            labels = {STACK_LABEL: name, SOURCE: "true"}
-            spec = {"Name": title, "Labels": labels, "Data": base64.b64encode(data).decode()}
-            await self._api.call("POST", "configs/create", object, spec)
-        for config in old:
-            if config.spec["Name"] != title:
-                async with self._api.request("DELETE", f"configs/{config.id}"):
-                    pass  # a config that stays is a former file, and the next deployment tries again
-
-    async def _source_configs(self, name: str) -> list[SpecView]:
-        filters = quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}", f"{SOURCE}=true"]}))
-        return await self._api.call("GET", "configs", list[SpecView], query=f"filters={filters}")
-
-
-def _rollback_arguments(name: str, revision: int) -> list[str]:
-    return ["rollback", name, *([str(revision)] if revision else [])]
-
 
 def _fallback_warning(fallback: str) -> str:
     return f"warning: docker stack deploy reads this file, and does not keep services with their data: {fallback}"
-
-
-def _config_name(name: str, data: bytes) -> str:
-    return f"{name}_compose-{hashlib.sha256(data).hexdigest()[:12]}"
-
-
-def _check_storable(name: str, text: str) -> None:
-    """Raises InvalidArgument if the compose file could not be stored in a config after the deployment."""
-    if not text.strip():
-        raise InvalidArgument("the compose file is empty")
-    length_max = NAME_LENGTH_MAX - len(_config_name("", b""))
-    if len(name) > length_max:
-        raise InvalidArgument(
-            f"the name of a stack may have at most {length_max} characters here, because it is part of the name of "
-            "the config that stores the compose file: shorten it, or use docker stack deploy"
-        )
-    if len(text.encode()) >= DATA_BYTES["config"]:
-        raise InvalidArgument(
-            f"the compose file must be smaller than {DATA_BYTES['config']} bytes here, because a config stores it: "
-            "shorten it, or use docker stack deploy"
-        )

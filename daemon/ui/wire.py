@@ -53,7 +53,7 @@ class ChangeStack(msgspec.Struct, tag="ChangeStack"):
 
 
 class ReadRevision(msgspec.Struct, tag="ReadRevision"):
-    """What a deployment of a stack has changed."""
+    """What a deployment of a stack has changed. The `number` `present` stands for the changes by hand since."""
 
     name: str
     number: str
@@ -67,6 +67,12 @@ class RollBack(msgspec.Struct, tag="RollBack"):
     confirmed: str | None
 
 
+class PlanDrain(msgspec.Struct, tag="PlanDrain"):
+    """What a drain of a node would stop."""
+
+    node_id: str
+
+
 class Terminal(msgspec.Struct, tag="Terminal"):
     """`path`: `containers/ID` or `tasks/ID`; `size`: as `100x24`, or empty."""
 
@@ -75,7 +81,7 @@ class Terminal(msgspec.Struct, tag="Terminal"):
 
 
 StackRequest = ReadStack | ChangeStack | ReadRevision | RollBack
-What = Key | SessionInfo | Feed | Call | StackRequest | Terminal
+What = Key | SessionInfo | Feed | Call | StackRequest | PlanDrain | Terminal
 
 
 class ApiRequest(msgspec.Struct):

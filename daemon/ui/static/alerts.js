@@ -2,7 +2,8 @@
 
 import { change, get, remove } from "./api.js";
 import { el, fill, section, table } from "./dom.js";
-import { doing, polled } from "./forms.js";
+import { doing } from "./forms.js";
+import { closeAll, polled } from "./polling.js";
 import { timeOf, timeline } from "./timeline.js";
 
 const REFRESH_MS = 5000;
@@ -67,7 +68,7 @@ export function alerts({ model, readOnly }) {
     ])));
   }
 
-  return { title: "Alerts", update: draw, close: () => [poll, sent].forEach((part) => part.close()), element: el("div.detail", null,
+  return { title: "Alerts", update: draw, close: () => closeAll(poll, sent), element: el("div.detail", null,
     el("div", null, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Alerts"), el("h1", null, "Alerts")),
     section("Faults", faults), section("Receivers", receivers), section("Silences", silences, !readOnly && form), sent.element) };
 }

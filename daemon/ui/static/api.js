@@ -84,15 +84,18 @@ export const stackFile = async (name) => (await answered(`/stacks/${encodeURICom
 
 export const revisionChanges = async (name, number) => (await answered(`/stacks/${encodeURIComponent(name)}/revisions/${number}`)).json();
 
-export async function stack(name, verb, body = {}) {
+export const drainPlan = async (id) => (await answered(`/nodes/${id}/drain-plan`)).json();
+
+export async function changeStack(name, verb, body = {}) {
   const text = await (await answered(`/stacks/${encodeURIComponent(name)}/${verb}`,
     { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) })).text();
   return text.trim() ? JSON.parse(text) : null;
 }
 
-/** Pieces of bytes, until the answer ends or `signal` is aborted. */
+/** Pieces of bytes, until the answer ends or `signal` is aborted. The first is empty, and shows that the answer has begun. */
 export async function* pieces(path, values, signal) {
   const reader = (await answered(`${path}${query(values)}`, { signal })).body.getReader();
+  yield new Uint8Array();
   while (true) {
     const { done, value } = await reader.read();
     if (done) return;
@@ -109,6 +112,7 @@ export async function* objects(path, values, signal) {
     const end = text.lastIndexOf("\n");
     if (end < 0) {
       rest.push(text);
+      yield [];
       continue;
     }
     const whole = rest.join("") + text.slice(0, end);

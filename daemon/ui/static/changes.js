@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { el, fill, section, table } from "./dom.js";
-import { polled } from "./forms.js";
+import { polled } from "./polling.js";
 import { missingLines, timeOf } from "./timeline.js";
 
 const REFRESH_MS = 60000; // each request reads the audit log of every node

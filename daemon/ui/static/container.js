@@ -1,14 +1,19 @@
 // One container of this host.
 
 import { change, get } from "./api.js";
-import { el, facts, fill, image, section } from "./dom.js";
-import { doing, spot } from "./forms.js";
+import { sure } from "./dialogs.js";
+import { el, facts, fill, section } from "./dom.js";
+import { image } from "./format.js";
+import { doing } from "./forms.js";
 import { inside } from "./inside.js";
-import { logs } from "./logs.js";
+import { containerLog } from "./logsources.js";
+import { logViewer } from "./logviewer.js";
+import { spot } from "./polling.js";
 
 export function container(context, id) {
   const [head, actions, room, about] = [el("div"), el("div.actions"), el("div"), el("div")];
-  let [output, within, state] = [null, null, ""];
+  const log = logViewer(id.slice(0, 12));
+  let [within, state, closed] = [null, "", false];
 
   async function load() {
     const found = await get(`containers/${id}/json`);
@@ -28,29 +33,43 @@ export function container(context, id) {
       ["Restart", found.HostConfig.RestartPolicy.Name],
     ]));
     const started = `${now.Status} ${now.StartedAt}`;
-    if (started === state) return;
+    if (started === state || closed) return;
     state = started; // it runs, or has ended, since we looked last: what is open belongs to the time before
-    if (!context.readOnly) actions.replaceChildren(...(now.Running ? ["restart", "stop"] : ["start"]).map(verb));
+    if (!context.readOnly) actions.replaceChildren(...(now.Running ? ["restart", "stop"] : ["start"]).map((word) => verb(word, found)));
     within?.close();
-    output?.close();
     within = now.Running ? inside(`containers/${id}`, `containers/${id}`, context) : null;
-    output = logs(`containers/${id}/logs`, { framed: !config.Tty });
-    room.replaceChildren(within?.element ?? "", section("Log", output.element));
+    log.show(containerLog(found));
+    room.replaceChildren(within?.element ?? "");
   }
 
-  function verb(word) {
+  function verb(word, found) {
+    const [label, asks] = [word[0].toUpperCase() + word.slice(1), word !== "start"];
     const button = el("button", { type: "button", click: () => doing(button, async () => {
+      if (asks && !await sure(`${label} ${found.Name.slice(1)}`, describeStop(found), label)) return false;
       await change(`containers/${id}/${word}`);
       await load();
-    }) }, word[0].toUpperCase() + word.slice(1));
+      return true;
+    }) }, asks ? `${label}…` : label);
     return button;
   }
 
   const timer = setInterval(() => spot(head, load), 5000);
   spot(head, load);
-  return { element: el("div.detail", null, head, actions, room, section("About", about)), title: "Container", update: () => {}, close: () => {
+  return { element: el("div.detail", null, head, actions, room, section("Log", log.element), section("About", about)), title: "Container", update: () => {}, close: () => {
     clearInterval(timer);
     within?.close();
-    output?.close();
+    log.close();
+    closed = true;
   } };
+}
+
+function describeStop({ Config, HostConfig, NetworkSettings }) {
+  const service = Config.Labels?.["com.docker.swarm.service.name"];
+  const ports = new Set(Object.values(NetworkSettings.Ports ?? {}).flatMap((hosts) => hosts ?? []).map((host) => host.HostPort));
+  return [
+    "Its processes are stopped.",
+    ports.size > 0 && `These ports stop responding: ${[...ports].join(", ")}.`,
+    service && `It is a task of the service ${service}, whose restart policy decides whether another task replaces it.`,
+    HostConfig.AutoRemove && "It was created with --rm, so a stop deletes its files and its anonymous volumes.",
+  ].filter(Boolean).map((text) => el("p", null, text));
 }

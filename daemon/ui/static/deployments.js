@@ -1,9 +1,10 @@
 // The revisions of a stack: who deployed what and when, and the way back.
 
-import { revisionChanges, stack as ask } from "./api.js";
+import { changeStack, revisionChanges } from "./api.js";
 import { el, fill, section } from "./dom.js";
-import { doing, spot } from "./forms.js";
+import { doing } from "./forms.js";
 import { planned } from "./operations.js";
+import { closeAll, spot } from "./polling.js";
 import { servicesOf, shortName } from "./stackstate.js";
 import { timeOf, timeline } from "./timeline.js";
 import { volumeList } from "./volumes.js";
@@ -12,13 +13,13 @@ const TONES = { "live but broken": "bad", succeeded: "good", failed: "bad", inte
 const VERBS = { create: "Created", update: "Updated", remove: "Removed" };
 const NAMES_MAX = 6;
 
-/** `revision`: 0 for the one that `shoal rollback` chooses. */
+/** `revision`: 0 undoes the last change. */
 export function rollBack(stack, revision = 0) {
   return planned(stack, {
     title: `Roll back ${stack}`, verb: "Roll back", note: "No job runs, and no data changes.", needsChanges: true,
     words: ["Rolling back…", "Rolled back.", "The rollback did not succeed."],
-    plan: () => ask(stack, "rollback", { Revision: revision }),
-    run: (digest) => ask(stack, "rollback", { Revision: revision, Confirmed: digest }),
+    plan: () => changeStack(stack, "rollback", { Revision: revision }),
+    run: (digest) => changeStack(stack, "rollback", { Revision: revision, Confirmed: digest }),
   });
 }
 
@@ -91,6 +92,6 @@ export function deployments(context, stack) {
       none.hidden = wanted.length > 0;
       back.hidden = wanted.length < 2 || isRemoved();
     },
-    close: () => [data, past].forEach((part) => part.close()),
+    close: () => closeAll(data, past),
   };
 }

@@ -1,6 +1,7 @@
 // What has happened, the newest first. Only what is new is added, so that it alone is read out.
 
-import { dateTime, el } from "./dom.js";
+import { el } from "./dom.js";
+import { dateTime } from "./format.js";
 
 const SHOWN = 60;
 
@@ -17,9 +18,9 @@ export class Events {
   }
 
   update() {
-    const events = this.model.events.filter((event) => this.routine || !event.routine);
-    if (this.pasts !== this.model.pasts) {
-      [this.pasts, this.latest] = [this.model.pasts, null];
+    const events = this.model.log.events.filter((event) => this.routine || !event.routine);
+    if (this.pasts !== this.model.log.pasts) {
+      [this.pasts, this.latest] = [this.model.log.pasts, null];
       this.list.replaceChildren();
     }
     const seen = events.indexOf(this.latest);

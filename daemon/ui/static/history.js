@@ -1,7 +1,9 @@
 // The past of the whole swarm, which also leads to removed services.
 
 import { changes } from "./changes.js";
-import { el, fill, plural, section, table } from "./dom.js";
+import { el, fill, section, table } from "./dom.js";
+import { plural } from "./format.js";
+import { closeAll } from "./polling.js";
 import { linkOf, timeOf, timeline } from "./timeline.js";
 
 export function history({ readOnly }) {
@@ -17,7 +19,7 @@ export function history({ readOnly }) {
       { empty: "No task has failed, and no service was removed." }));
   }
 
-  return { title: "History", update() {}, close: () => [shown, made].forEach((part) => part?.close()), element: el("div.detail", null,
+  return { title: "History", update() {}, close: () => closeAll(shown, made), element: el("div.detail", null,
     el("div", null, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / History"), el("h1", null, "History")),
     section("Failed and removed services", services), shown.element, made?.element) };
 }

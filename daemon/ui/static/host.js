@@ -1,17 +1,15 @@
 // This host by itself: containers, images, volumes and networks, with what they take and what could go.
 
-import { change, get } from "./api.js";
-import { before, bytes, el, fill, image, plural, section, table } from "./dom.js";
+import { get } from "./api.js";
+import { removing } from "./dialogs.js";
+import { el, fill, section, table } from "./dom.js";
 import { Events } from "./events.js";
-import { doing, removing, spot, sure } from "./forms.js";
+import { before, bytes, image, plural } from "./format.js";
 import { mark } from "./marks.js";
+import { spot } from "./polling.js";
+import { BUILT_IN, named, pruning } from "./pruning.js";
 
 const STATES = { running: "running", created: "waiting", restarting: "starting", paused: "leaving", exited: "done", dead: "failed" };
-
-const BUILT_IN = ["bridge", "host", "none"]; // networks
-
-/** A container's own name: those that links gave it have the linking container's before. */
-const named = (container) => container.Names.find((name) => !name.includes("/", 1))?.slice(1) ?? container.Id.slice(0, 12);
 
 /** The lists of system/df, which a reader may not request. */
 async function withoutSizes() {
@@ -62,54 +60,25 @@ export function host({ model, readOnly, reader }) {
     fill(networks, table("Networks", ["Network", "Driver", "Scope", "Subnet", ""], nets.map((each) => [
       each.Name, each.Driver, each.Scope, (each.IPAM?.Config ?? []).map((pool) => pool.Subnet).join(", "),
       gone(each.Name, `networks/${each.Id}`, ![...BUILT_IN, "docker_gwbridge"].includes(each.Name) && !each.Ingress)])));
+    return known;
   }
 
   const gone = (name, path, possible, options) => (readOnly || !possible ? "" : removing(name, path, load, options));
 
-  /** A button that says first what would go. */
-  function pruning(kind, name, preview, filters = {}) {
-    const button = el("button", { "aria-label": `Remove unused ${kind}…`, click: () => doing(button, async () => {
-      await load();
-      const going = await preview();
-      const lines = going.length ? [el("p", null, `${plural(going.length, name)} would be removed:`),
-        el("ul.going", null, going.slice(0, 50).map((line) => el("li", null, line)), going.length > 50 && el("li", null, "…"))]
-        : [el("p", null, "Nothing would be removed.")];
-      if (!await sure(`Remove unused ${kind}`, lines, going.length ? "Remove" : "OK") || !going.length) return;
-      await change(`${kind}/prune`, { filters: JSON.stringify(filters) });
-      await load();
-    }) }, "Remove unused…");
-    return !readOnly && button;
-  }
-
-  const stopped = async () => known.Containers.filter((each) => !["running", "paused", "restarting"].includes(each.State))
-    .map((each) => `${named(each)} (${bytes(each.SizeRw ?? 0)})`);
-  const nameless = async () => known.Images.filter((each) => !(each.RepoTags ?? []).some((tag) => tag !== "<none>:<none>") && !(each.Containers > 0))
-    .map((each) => `${each.Id.slice(7, 19)} (${bytes(each.Size)})`);
-  const unused = async () => known.Volumes.filter((each) => each.UsageData?.RefCount === 0 && "com.docker.volume.anonymous" in (each.Labels ?? {}))
-    .map((each) => `${each.Name.slice(0, 24)} (${bytes(each.UsageData.Size)})`);
-  async function empty() {
-    const own = known.Networks.filter((each) => !BUILT_IN.includes(each.Name) && !each.Ingress && !each.ConfigOnly);
-    const services = model.alone === null ? await get("services") : []; // a manager prunes the swarm's networks, too
-    const used = new Set([
-      ...known.Containers.flatMap((each) => Object.keys(each.NetworkSettings?.Networks ?? {})),
-      ...services.flatMap((each) => (each.Endpoint?.VirtualIPs ?? []).map((place) => place.NetworkID)),
-      ...services.flatMap((each) => (each.Spec.TaskTemplate.Networks ?? []).map((place) => place.Target)),
-    ]);
-    return own.filter((each) => !used.has(each.Name) && !used.has(each.Id)).map((each) => `${each.Name} (${each.Scope})`);
-  }
+  const prune = (kind) => !readOnly && pruning(model, kind, load);
 
   const element = el("div.detail", null, head,
     section("Containers", containers, el("p.row", null, !readOnly && el("a.button", { href: "#/create/container" }, "New container…"),
-      pruning("containers", "container", stopped))),
-    section("Images", images, pruning("images", "image", nameless)),
-    section("Volumes", volumes, pruning("volumes", "volume", unused)),
-    section("Networks", networks, pruning("networks", "network", empty)),
+      prune("containers"))),
+    section("Images", images, prune("images")),
+    section("Volumes", volumes, prune("volumes")),
+    section("Networks", networks, prune("networks")),
     section("Events", events.element));
   let latest;
   return { element, title: "Host", close: () => clearTimeout(due), update(touched) {
     events.update();
-    if (!touched.all && latest === model.events[0]) return;
-    latest = model.events[0];
+    if (!touched.all && latest === model.log.events[0]) return;
+    latest = model.log.events[0];
     clearTimeout(due);
     due = setTimeout(() => spot(head, load), known ? 500 : 0); // what happens at once is read once
   } };

@@ -2,7 +2,8 @@
 
 import { get, objects } from "./api.js";
 import { POINTS, chart } from "./chart.js";
-import { bytes, el, facts, fill, section, table } from "./dom.js";
+import { el, facts, fill, section, table } from "./dom.js";
+import { bytes } from "./format.js";
 import { whileVisible } from "./streams.js";
 import { terminal } from "./terminal.js";
 

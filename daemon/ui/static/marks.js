@@ -42,7 +42,7 @@ export class Marks {
     for (const [kind, part] of Object.entries(parts)) {
       const d = part.join("");
       if (!d && !this.paths[kind]) continue;
-      if (!this.paths[kind]) this.element.append(this.paths[kind] = svg("path", { class: kind }));
+      this.paths[kind] ??= this.element.appendChild(svg("path", { class: kind }));
       if (this.paths[kind].getAttribute("d") !== d) this.paths[kind].setAttribute("d", d);
     }
     this.ringed = parts.fresh.length > 0;

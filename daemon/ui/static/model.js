@@ -1,10 +1,8 @@
 // What is known of the swarm, from the feed. No elements here.
 
-import { image } from "./dom.js";
+import { EventLog, UPDATES } from "./eventlog.js";
 
 export const byName = new Intl.Collator("en", { numeric: true }).compare;
-const EVENTS_MAX = 300;
-const REPEAT_S = 10;
 
 /** Kinds of tasks, each with a colour and a shape of its own (marks.js). */
 export const KINDS = {
@@ -16,27 +14,15 @@ export const KINDS = {
   done: "completed",
 };
 
-const UPDATES = { updating: "updating", paused: "update paused", rollback_started: "rolling back", rollback_paused: "rollback paused" };
-
 /** By the state of a run: the words for any service, and for a scheduled one. */
 const ENDS = { completed: ["Completed", "Last run completed"], failed: ["Failed", "Last run failed"], none: ["", "Waiting for its schedule"] };
 
-/** Events of managers: an attribute, its value, a tone, and what to say. */
-const MANAGERS = [
-  ["reachability.new", "unreachable", "bad", "is unreachable"],
-  ["reachability.new", "reachable", "good", "is back"],
-  ["leader.new", "true", "", "is the leader"],
-  ["leader.new", "false", "", "is no longer the leader"],
-];
-
-const DONE = { create: "created", update: "updated", remove: "removed" };
-
 export class Model {
   constructor() {
-    this.events = [];
-    this.pasts = 0; // how often earlier events were added
+    this.log = new EventLog();
     this.alone = null; // why there is no picture of a swarm
     this.lost = "";
+    this.isServerLost = false; // the web UI's own server, which says nothing about the engine
     this.whole = false;
     this.leader = null;
     this.isLeaderSilent = false; // not from the feed: see api.js
@@ -67,8 +53,8 @@ export class Model {
   }
 
   take(message) {
-    if (message.Event) return this.#event(message.Event);
-    if (message.Past) return this.#past(message.Past);
+    if (message.Event) return this.log.take(message.Event);
+    if (message.Past) return this.log.takePast(message.Past);
     if ("Lost" in message) this.lost = message.Lost;
     if ("Alone" in message) {
       this.clear();
@@ -101,7 +87,7 @@ export class Model {
       const now = { Name: node.ID.slice(0, 8), State: "", Message: "", Availability: "active", Role: "worker", Addr: "", NanoCPUs: 0,
         MemoryBytes: 0, ...node };
       if (known && this.whole && known.State !== now.State) {
-        this.#note(now.State === "ready" ? "good" : "bad", `Node ${now.Name} is ${now.State}`, `#/node/${now.ID}`);
+        this.log.note(now.State === "ready" ? "good" : "bad", `Node ${now.Name} is ${now.State}`, `#/node/${now.ID}`);
       }
       if (known?.State !== now.State) { // its tasks are out of sight, or back
         this.standings.clear();
@@ -157,7 +143,7 @@ export class Model {
     this.touched.services.add(task.service);
     if (["failed", "rejected", "orphaned"].includes(task.state)) {
       const where = this.nodes.get(task.node)?.Name ?? "no node";
-      this.#note("bad", `${this.taskName(task)} ${task.state} on ${where}${task.reason ? `: ${task.reason}` : ""}`,
+      this.log.note("bad", `${this.taskName(task)} ${task.state} on ${where}${task.reason ? `: ${task.reason}` : ""}`,
         `#/task/${task.id}`);
     }
   }
@@ -166,55 +152,6 @@ export class Model {
     this.touched.nodes.add(task.node);
     this.touched.services.add(task.service);
     this.standings.delete(task.service);
-  }
-
-  /** `routine`: the everyday work of this host's engine, such as a pull. */
-  #note(tone, text, href, time = Date.now() / 1000, routine = false) {
-    this.events.unshift({ tone, text, href, time, routine });
-    this.events.length = Math.min(this.events.length, EVENTS_MAX);
-  }
-
-  /** Events from before the page was opened. */
-  addPast(events) {
-    this.events = [...this.events, ...events].sort((one, other) => other.time - one.time).slice(0, EVENTS_MAX);
-    this.pasts += 1;
-  }
-
-  #past(events) {
-    const known = this.events;
-    this.events = [];
-    for (const event of events) this.#event(event);
-    const isNew = (event) => !known.some((each) => each.time === event.time && each.text === event.text);
-    const past = this.events.filter(isNew);
-    this.events = known;
-    this.addPast(past);
-  }
-
-  #event(event) {
-    const { Type: type, Action: action, Actor: actor } = event;
-    const told = actor.Attributes ?? {};
-    if (type === "container" && told["com.docker.swarm.task.id"]) return; // the picture tells of tasks
-    const name = told.name || told.image || actor.ID?.slice(0, 12) || "";
-    if (told["shoal.selftest"] || name.startsWith("shoal-selftest-")) return; // of shoal doctor
-    const manager = type === "node" && MANAGERS.find(([key, value]) => told[key] === value);
-    if (manager) return this.#note(manager[2], `Manager ${name} ${manager[3]}`, `#/node/${actor.ID}`, event.time);
-    const changes = Object.keys(told).filter((key) => key.endsWith(".new") && key !== "state.new").map((key) => {
-      if (key !== "updatestate.new") return `${key.slice(0, -4)} ${image(told[`${key.slice(0, -4)}.old`] ?? "none")} → ${image(told[key])}`;
-      return UPDATES[told[key]] ?? (told[key] === "completed" ? "update completed" : told[key].replaceAll("_", " "));
-    });
-    if (type === "node" && action === "update" && !changes.length) return;
-    const bad = action === "oom" || (action === "die" && told.exitCode && told.exitCode !== "0");
-    const exit = action === "die" ? ` (exit code ${told.exitCode ?? "unknown"})` : "";
-    const href = action === "destroy" || action === "remove" ? null
-      : type === "container" || type === "service" || type === "node" ? `#/${type}/${actor.ID}` : null;
-    if (event.scope === "swarm" && DONE[action]) { // worded like the timeline's entries, which follow in the same list
-      const text = `${type[0].toUpperCase()}${type.slice(1)} ${name}${changes.length ? `: ${changes.join(", ")}` : ` ${DONE[action]}`}`;
-      // One deployment writes a service several times.
-      const isRepeated = this.events.some((each) => each.text === text && event.time - each.time < REPEAT_S);
-      return isRepeated && !changes.length ? undefined : this.#note("", text, href, event.time);
-    }
-    this.#note(bad ? "bad" : "", `${[type, name].filter(Boolean).join(" ")}: ${changes.join(", ") || action}${exit}`, href, event.time,
-      event.scope === "local" && !bad);
   }
 
   // --- what follows from it ------------------------------------------------------------------------------------------
@@ -366,8 +303,6 @@ export class Model {
 
 /** `nodes` and `services` by their tasks, too; `objects` are those that changed themselves; `uses`: what nodes use. */
 export const nothing = () => ({ nodes: new Set(), services: new Set(), objects: new Set(), uses: new Set(), all: false });
-
-export const percent = (part) => `${Math.round(100 * part)} %`;
 
 /** How far an update or a rollback is, in words and as a part of 1; null when there is none. */
 export function updateOf({ UpdateState: state, UpdateDone: done, UpdateOf: of, CanaryTasks: canary }) {

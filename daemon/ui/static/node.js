@@ -1,38 +1,43 @@
-// One node: its tasks, and whether it takes more.
+// One node: its state, usage and tasks.
 
-import { change, get } from "./api.js";
+import { get } from "./api.js";
 import { changes } from "./changes.js";
-import { bytes, el, facts, fill, section } from "./dom.js";
-import { field, labelsOf, present, spot } from "./forms.js";
-import { percent } from "./model.js";
+import { el, facts, fill, section } from "./dom.js";
+import { drainWatch } from "./drainwatch.js";
+import { bytes, percent } from "./format.js";
+import { nodeActions } from "./nodeactions.js";
+import { spot } from "./polling.js";
 import { rates } from "./rates.js";
-import { taskTable } from "./service.js";
+import { taskTable } from "./tasktable.js";
 import { timeline } from "./timeline.js";
-
-const CHOICES = { active: "takes tasks", pause: "keeps its tasks, takes no new ones", drain: "its tasks move away" };
 
 export function node({ model, readOnly }, id) {
   const [head, use, tasks, about] = [el("div"), el("div"), el("div"), el("div")];
-  const choice = el("select", null, Object.entries(CHOICES).map(([value, words]) => el("option", { value }, `${value}: ${words}`)));
-  const labels = el("textarea", { rows: 3, spellcheck: "false", placeholder: "name=value, one per line" });
   const capacity = () => ({ cpus: model.nodes.get(id)?.NanoCPUs / 1e9, memory: model.nodes.get(id)?.MemoryBytes });
   const [charts, past] = [model.nodes.has(id) ? rates({ node: id }, { capacity }) : null, timeline({ node: id })];
   const made = readOnly ? null : changes(id);
   charts?.element.append(use);
-
-  async function update(edit) {
-    const now = await get(`nodes/${id}`);
-    edit(now.Spec);
-    await change(`nodes/${id}/update`, { version: now.Version.Index }, now.Spec);
+  const actions = readOnly ? null : nodeActions(id, async () => {
     await load();
-    made?.refresh();
+    made.refresh();
+  });
+  const waiting = drainWatch(model, drawHead);
+
+  function drawHead() {
+    const row = model.nodes.get(id);
+    if (!row) return;
+    const stopped = waiting.services(row.Name);
+    const tone = row.State !== "ready" ? "bad" : stopped.length ? "warn" : row.Availability === "active" ? "good" : "gone";
+    fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Node"), el("h1", null, row.Name),
+      el(`p.verdict.${tone}`, { role: "status" }, el("b", null, row.State),
+        row.Message && ` ${row.Message}`, ` · ${row.Availability}${id === model.leader ? " · leader" : model.isSilent(id) ? " · its manager is unreachable" : ""}`),
+      stopped.map(({ ID, Name }) => el("p.note", null, el("a", { href: `#/service/${ID}` }, Name), " waits for this node to be active again.")));
   }
 
   async function load() {
     const found = await get(`nodes/${id}`);
-    present(choice, found.Spec.Availability);
+    actions?.show(found);
     const pairs = Object.entries(found.Spec.Labels ?? {}).map(([name, value]) => `${name}=${value}`);
-    present(labels, pairs.join("\n"));
     const { Engine: engine, Platform: platform } = found.Description;
     fill(about, facts([
       ["Address", found.Status.Addr], ["Role", found.Spec.Role], ["Labels", pairs.join(", ")],
@@ -41,10 +46,7 @@ export function node({ model, readOnly }, id) {
     ]));
   }
 
-  const element = el("div.detail", null, head, !readOnly && el("div.actions", null,
-    field("Availability", choice, "Set", () => update((spec) => { spec.Availability = choice.value; })),
-    field("Labels", labels, "Save", () => update((spec) => { spec.Labels = labelsOf(labels.value); }))),
-  charts?.element, section("Tasks", tasks), past.element, made?.element, section("About", about));
+  const element = el("div.detail", null, head, actions?.element, charts?.element, section("Tasks", tasks), past.element, made?.element, section("About", about));
 
   /** Of the whole host, beside what the tasks reserve. */
   function measure(row) {
@@ -64,6 +66,7 @@ export function node({ model, readOnly }, id) {
     close() {
       charts?.close();
       past.close();
+      waiting.close();
       made?.close();
     },
     update(touched) {
@@ -77,9 +80,7 @@ export function node({ model, readOnly }, id) {
       }
       if (touched.all || touched.nodes.has(id) || touched.uses.has(id)) measure(row);
       if (!touched.all && !touched.nodes.has(id)) return;
-      fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Node"), el("h1", null, row.Name),
-        el(`p.verdict${row.State === "ready" ? ".good" : ".bad"}`, { role: "status" }, el("b", null, row.State),
-          row.Message && ` ${row.Message}`, ` · ${row.Availability}${id === model.leader ? " · leader" : model.isSilent(id) ? " · its manager is unreachable" : ""}`));
+      drawHead();
       fill(tasks, taskTable(model, model.tasksOf(model.ofNode, id), { node: false }));
       if (touched.all || touched.objects.has(id)) spot(head, load);
     },

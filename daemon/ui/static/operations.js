@@ -1,7 +1,7 @@
 // Commands that change a stack: their plan, the question, and their output.
 
+import { sure } from "./dialogs.js";
 import { el, fill } from "./dom.js";
-import { sure } from "./forms.js";
 
 /** By stack, the last command. A command outlasts the tab on which it began, so that its user can watch the logs. */
 const last = new Map();
@@ -12,7 +12,7 @@ function report(stack, state) {
   for (const watcher of watchers) watcher();
 }
 
-const printed = (lines) => el("pre.plan", { tabindex: 0 }, lines.map((line) => el(line.startsWith("warning:") ? "div.warning" : "div", null, line)));
+const printed = (lines) => el("pre.plan", { tabindex: 0, role: "region", "aria-label": "Output" }, lines.map((line) => el(line.startsWith("warning:") ? "div.warning" : "div", null, line)));
 
 /** Show the lines of `plan()`, and after the user's consent call `run()` with their digest. Returns whether that has succeeded.
  * `needsChanges`: there is nothing to confirm if the plan is empty. */

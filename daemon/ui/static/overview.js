@@ -1,14 +1,16 @@
 // The first glance: is all well, what is wrong and why, how each stack is, where everything runs, what happens.
 
 import { get } from "./api.js";
-import { ago, dateTime, el, fill, image, meter, plural, seconds, section } from "./dom.js";
+import { el, fill, section } from "./dom.js";
+import { drainWatch } from "./drainwatch.js";
 import { Events } from "./events.js";
-import { polled } from "./forms.js";
-import { mark } from "./marks.js";
-import { byName, nothing, updateOf } from "./model.js";
+import { plural } from "./format.js";
+import { byName, nothing } from "./model.js";
 import { Picture, legend } from "./picture.js";
-import { routeLink } from "./service.js";
+import { polled } from "./polling.js";
+import { serviceCells, urlLink } from "./servicecells.js";
 import { stackLink, stackState } from "./stackstate.js";
+import { troubleList } from "./troubles.js";
 
 const TROUBLES_MAX = 8;
 const URLS_MAX = 2;
@@ -24,6 +26,7 @@ export function overview({ model, readOnly }) {
     records = new Map((await get("swarm/timeline", { limit: 0 }, signal)).Services.map((each) => [each.ID, each]));
     update({ ...nothing(), services: new Set([...known.keys(), ...records.keys()]) });
   });
+  const waiting = drainWatch(model, drawHealth);
   const [services, cards] = [el("div"), el("div")];
   const events = new Events(model, { routine: false });
   const filter = el("input", { type: "search", placeholder: "Filter", "aria-label": "Filter stacks, nodes and services by name",
@@ -52,7 +55,7 @@ export function overview({ model, readOnly }) {
     for (const service of shown) {
       if (!rows.has(service.ID)) rows.set(service.ID, el("tr", { "data-id": service.ID }));
       else if (!touched.all && !touched.services.has(service.ID) && !service.Urls.length) continue; // others can take a URL
-      fill(rows.get(service.ID), ...cells(model, service, records.get(service.ID)));
+      fill(rows.get(service.ID), ...serviceCells(model, service, records.get(service.ID)));
     }
     for (const id of rows.keys()) if (!model.services.has(id)) rows.delete(id);
     const wanted = shown.flatMap((service, at) => [
@@ -77,7 +80,7 @@ export function overview({ model, readOnly }) {
 
   function drawHealth() {
     const troubles = model.troubles();
-    fill(health, verdict(model, troubles));
+    fill(health, verdict(model, troubles, waiting.services().length));
     problems.show(troubles);
   }
 
@@ -102,44 +105,25 @@ export function overview({ model, readOnly }) {
       el("a.button", { href: "#/payloads" }, "Secrets and configs"))),
     el("aside", { "aria-label": "Events" }, el("div.row", null, el("h2", null, "Events"), el("a", { href: "#/history" }, "History")), events.element));
   const timer = setInterval(() => picture.settle(), 2000);
-  return { element, update, title: "Swarm", close: () => { picture.close(); failures.close(); clearInterval(timer); } };
+  return { element, update, title: "Swarm", close: () => { picture.close(); failures.close(); waiting.close(); clearInterval(timer); } };
 }
 
-function verdict(model, troubles) {
+/** `waiting`: how many services wait for a drained node. */
+function verdict(model, troubles, waiting) {
   const [bad, warned, busy] = ["bad", "warn", "busy"].map((tone) => troubles.filter((trouble) => trouble.tone === tone).length);
   const running = [...model.services.values()].reduce((sum, service) => sum + model.standing(service).counts.running, 0);
-  const size = `${plural(model.nodes.size, "node")}, ${plural(model.services.size, "service")}, ${plural(running, "task")} running`;
+  const drained = [...model.nodes.values()].filter((node) => node.Availability === "drain").length;
+  const size = `${plural(model.nodes.size, "node")}${drained ? ` (${drained} drained)` : ""}, ${plural(model.services.size, "service")}, ${plural(running, "task")} running`;
+  const waits = `${plural(waiting, "service waits", "services wait")} for a drained node`;
   const [, tone, head] = [
-    [bad, "bad", `${plural(bad, "thing")} ${bad === 1 ? "needs" : "need"} attention`],
+    [bad, "bad", `${plural(bad, "thing needs", "things need")} attention${waiting ? `, and ${waits}` : ""}`],
     [model.isOutdated(), "gone", "State unknown"],
+    [waiting, "warn", waits],
     [warned, "warn", plural(warned, "warning")],
-    [busy, "busy", `${plural(busy, "service")} ${busy === 1 ? "is" : "are"} in progress`],
+    [busy, "busy", `${plural(busy, "service is", "services are")} in progress`],
     [true, "good", "No problems"],
   ].find(([applies]) => applies);
   return el(`p.verdict.${tone}`, null, el("b", null, head), " ", el("span", null, size));
-}
-
-/** The first `most` problems, and a button for the others. */
-export function troubleList(most) {
-  let [troubles, showsAll] = [[], false];
-  const list = el("div");
-  const more = el("button.others", { type: "button", hidden: true, click: () => {
-    showsAll = !showsAll;
-    show(troubles);
-  } });
-  function show(now) {
-    troubles = now;
-    fill(list, troubles.length > 0 && el("ul.troubles", null, troubles.slice(0, showsAll ? Infinity : most).map(troubleLine)));
-    more.hidden = troubles.length <= most;
-    more.setAttribute("aria-expanded", showsAll);
-    fill(more, showsAll ? "Show fewer" : `Show ${troubles.length - most} more`);
-  }
-  return { element: el("div", null, list, more), show };
-}
-
-function urlLink(model, service, url) {
-  const [taker, text] = [model.takerOf(service, url), url.replace(/^https?:\/\//, "")];
-  return taker ? el("span.quiet", { title: `served by ${taker.Name}` }, el("s", null, text), ` served by ${taker.Name}`) : routeLink(url, text);
 }
 
 function card(model, name, { services, tone, words, size }) {
@@ -150,42 +134,3 @@ function card(model, name, { services, tone, words, size }) {
     urls.length > URLS_MAX && el("small", null, `and ${urls.length - URLS_MAX} more`));
 }
 
-function troubleLine({ tone, href, text, why, cure, since, consequences = [] }) {
-  return el(`li.${tone}`, null, href ? el("a", { href }, text) : el("b", null, text), why && el("span.why", null, why),
-    since && el("small", null, ` since ${dateTime(seconds(since))}`), cure && el("span.cure", null, cure),
-    consequences.length > 0 && el("ul", { "aria-label": "Consequences" }, consequences.map(troubleLine)));
-}
-
-export function taskCount(model, service) {
-  const { counts, wanted, short, over, words } = model.standing(service);
-  if (over) return el("span.state", null, mark({ completed: "done", failed: "failed" }[service.RunState] ?? "leaving"), words);
-  const others = ["starting", "waiting", "failed", "leaving"].filter((kind) => counts[kind])
-    .map((kind) => el("span.count", { title: `${counts[kind]} ${kind}` }, mark(kind), counts[kind]));
-  return [meter(wanted ? counts.running / wanted : 0, short ? "short" : ""), el("span", null, `${counts.running}/${wanted}`), others];
-}
-
-/** Badges for a service's update and its restarts. `record`: from the timeline. */
-export function remarks(service, record) {
-  const ended = record ? record.Failures + record.Exits : 0;
-  const restarts = ended > 0 && el("span.badge.warn", { title: record.LastFailure && `The last failure: ${dateTime(seconds(record.LastFailure))}` },
-    plural(ended, service.RunState ? "failure" : "restart"));
-  const undone = service.UpdateState === "rollback_completed" && el("span.badge.warn", null, "rolled back");
-  const now = updateOf(service);
-  return [now && el(`span.badge${now.paused ? ".bad" : ".busy"}`, { title: service.UpdateMessage }, now.words), undone, restarts];
-}
-
-function cells(model, service, record) {
-  const { short, reason, since } = model.standing(service);
-  const trouble = model.troubleOf(service);
-  return [
-    el("td", null, el("a", { href: `#/service/${service.ID}` }, service.Name)),
-    el("td.tasks", null, taskCount(model, service)),
-    el("td.ports", null, service.Urls.map((url) => urlLink(model, service, url)), service.Ports.map((port) => {
-      const [words, address] = [`${port[0]}${port[2] === "tcp" ? "" : `/${port[2]}`}`, model.addressOf(service, port)];
-      return address ? el("a", { href: address, target: "_blank", rel: "noreferrer" }, words) : el("span", null, words);
-    })),
-    el("td.image", { title: image(service.Image) }, image(service.Image)),
-    el("td", null, remarks(service, record), trouble ? el("span.why", { title: trouble.Cure }, trouble.Why || trouble.What)
-      : short && reason && !updateOf(service) ? el("span.why", { title: `for ${ago(since)}` }, reason) : null),
-  ];
-}

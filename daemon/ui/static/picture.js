@@ -1,8 +1,9 @@
 // All nodes with their tasks: a tile for each, drawn anew when something changed there.
 
-import { bytes, el, fill, meter, plural, table } from "./dom.js";
+import { el, fill, meter, table } from "./dom.js";
+import { bytes, percent, plural } from "./format.js";
 import { Marks, mark } from "./marks.js";
-import { KINDS, byName, percent } from "./model.js";
+import { KINDS, byName } from "./model.js";
 
 const FEW = 12;
 const MANY = 100;
@@ -193,7 +194,7 @@ class Tile {
     const node = this.model.nodes.get(this.id);
     if (!node || !this.inSight) return; // of a thousand, few are
     const [reserved, use] = [this.model.reserved(this.id), this.model.use(this.id)];
-    fill(this.bars, bar("CPU", use && use.cpu, node.NanoCPUs ? reserved.cpus / node.NanoCPUs : 0),
+    fill(this.bars, bar("CPU", use?.cpu, node.NanoCPUs ? reserved.cpus / node.NanoCPUs : 0),
       bar("Mem", use && node.MemoryBytes ? use.memory / node.MemoryBytes : null, node.MemoryBytes ? reserved.memory / node.MemoryBytes : 0));
   }
 }

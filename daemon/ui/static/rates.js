@@ -1,8 +1,9 @@
 // Charts of what a service or a node has used, from the nodes' records.
 
 import { get } from "./api.js";
-import { bytes, dateTime, el, fill, seconds, svg } from "./dom.js";
-import { polled } from "./forms.js";
+import { el, fill, svg } from "./dom.js";
+import { bytes, dateTime, seconds } from "./format.js";
+import { polled } from "./polling.js";
 import { missingLines } from "./timeline.js";
 
 const REFRESH_MS = 15000;

@@ -1,9 +1,10 @@
 // The runs of a job or a scheduled service, from the tasks that the managers keep.
 
 import { get } from "./api.js";
-import { duration, el, facts, fill, seconds, section, table } from "./dom.js";
-import { polled } from "./forms.js";
+import { el, facts, fill, section, table } from "./dom.js";
+import { duration, seconds } from "./format.js";
 import { mark } from "./marks.js";
+import { polled } from "./polling.js";
 import { timeOf } from "./timeline.js";
 
 const REFRESH_MS = 5000;

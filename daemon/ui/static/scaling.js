@@ -1,8 +1,8 @@
 // Asks the managers what further replicas would do to a service's data, as `shoal scale` does.
 
 import { change } from "./api.js";
+import { sure } from "./dialogs.js";
 import { el } from "./dom.js";
-import { sure } from "./forms.js";
 
 /** Return whether to go on. A dialog takes the place of `--allow-empty-volumes`. Throws for what no flag allows. */
 export async function confirmScaling(spec, count) {
@@ -15,7 +15,7 @@ export async function confirmScaling(spec, count) {
 }
 
 async function fetchRefusals(spec, count) {
-  if (count <= (spec.Mode.Replicated.Replicas ?? 1) || !spec.TaskTemplate.ContainerSpec?.Mounts?.length) return [];
+  if (count <= (spec.Mode.Replicated?.Replicas ?? 1) || !spec.TaskTemplate.ContainerSpec?.Mounts?.length) return [];
   // The route needs a stack, but the counts may be those of any services.
   const stack = spec.Labels?.["com.docker.stack.namespace"] || spec.Name;
   return (await change(`swarm/stacks/${encodeURIComponent(stack)}/data-plan`, {}, { Counts: { [spec.Name]: count } })).Refusals ?? [];

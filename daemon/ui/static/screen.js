@@ -39,8 +39,7 @@ export class Screen {
     const data = this.rest + text;
     this.rest = "";
     const pattern = /\x1b(?:\[([?>=]?)([\d;]*)([ -/]*)([@-~])|\][^\x07\x1b]*(?:\x07|\x1b\\)|[()][0-9A-B]|([78cDEHM=>]))|[\s\S]/gu;
-    let found;
-    while ((found = pattern.exec(data))) {
+    for (const found of data.matchAll(pattern)) {
       const [piece, mark, numbers, , command, single] = found;
       if (piece === "\x1b") {
         if (data.length - found.index < 64) { // its end has not come yet
@@ -119,7 +118,7 @@ export class Screen {
     const column = Math.min(this.x, this.columns - 1);
     const clamp = (value, most) => Math.max(0, Math.min(value, most));
     if (mark) {
-      if (mark === "?" && (command === "h" || command === "l")) numbers.forEach((each) => this.#mode(each, command === "h"));
+      if (mark === "?" && (command === "h" || command === "l")) for (const each of numbers) this.#mode(each, command === "h");
       return;
     }
     switch (command) {
@@ -158,7 +157,7 @@ export class Screen {
       case "s": this.saved = [this.x, this.y]; break;
       case "u": [this.x, this.y] = this.saved; break;
       case "n": if (first === 6) this.answers.push(`\x1b[${this.y + 1};${column + 1}R`); break;
-      case "m": numbers.forEach((each) => this.#paint(each)); break;
+      case "m": for (const each of numbers) this.#paint(each); break;
       default: // programs can do without the rest
     }
   }

@@ -1,8 +1,11 @@
 // Secrets and configs of the swarm: who uses them, new ones, and how to remove each.
 
 import { change, get } from "./api.js";
-import { before, el, fill, section, table } from "./dom.js";
-import { doing, removing, spot } from "./forms.js";
+import { removing } from "./dialogs.js";
+import { el, fill, section, table } from "./dom.js";
+import { before } from "./format.js";
+import { doing } from "./forms.js";
+import { spot } from "./polling.js";
 
 /** The names of the secrets for a service's backups and certificates, each also with the prefix of its stack. */
 function secretsNamedBy(labels) {

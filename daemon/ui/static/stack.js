@@ -2,9 +2,11 @@
 
 import { get } from "./api.js";
 import { deployments, failureOf, rollBack } from "./deployments.js";
-import { before, el, fill, seconds } from "./dom.js";
-import { doing, polled } from "./forms.js";
+import { el, fill } from "./dom.js";
+import { before, seconds } from "./format.js";
+import { doing } from "./forms.js";
 import { outcome } from "./operations.js";
+import { closeAll, polled } from "./polling.js";
 import { editor, settings } from "./stackeditor.js";
 import { stackLogs } from "./stacklogs.js";
 import { stackLink, stackState } from "./stackstate.js";
@@ -17,7 +19,7 @@ const UNFINISHED = { failed: "failed", interrupted: "was interrupted", reverted:
 const path = () => el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Stack");
 
 export function stack(context, given = "", tab = "", detail = "") {
-  if (given) return existing(context, decodeURIComponent(given), Object.hasOwn(TABS, tab) ? tab : "", detail);
+  if (given) return existing(context, given, Object.hasOwn(TABS, tab) ? tab : "", detail);
   const form = editor(context, "");
   return { title: "Stack", update() {}, close: form.close,
     element: el("div.detail", null, el("div", null, path(), el("h1", null, "A new stack")), form.element) };
@@ -67,6 +69,6 @@ function existing(context, name, tab, detail) {
       draw();
       view.update?.(touched);
     },
-    close: () => [poll, result, view].forEach((part) => part.close()),
+    close: () => closeAll(poll, result, view),
   };
 }

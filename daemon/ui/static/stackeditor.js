@@ -1,11 +1,14 @@
-// A stack's Compose file in an editor, and the stack's removal.
+// A stack's Compose file in an editor.
 
-import { get, stack as ask, stackFile } from "./api.js";
-import { el, fill, plural, section } from "./dom.js";
-import { doing, spot, sure } from "./forms.js";
+import { changeStack, stackFile } from "./api.js";
+import { sure } from "./dialogs.js";
+import { el, fill, section } from "./dom.js";
+import { draftOf, forgetDrafts, keepDraft } from "./drafts.js";
+import { doing } from "./forms.js";
 import { outcome, planned } from "./operations.js";
+import { spot } from "./polling.js";
+import { removal } from "./stackremoval.js";
 import { servicesOf, stackLink } from "./stackstate.js";
-import { isOfStack } from "./volumes.js";
 
 const EXAMPLE = `services:
   web:
@@ -15,23 +18,20 @@ const EXAMPLE = `services:
       replicas: 2
 `;
 
-/** By stack, an edit that was not deployed. It is there again when the user returns to the editor. */
-const drafts = new Map();
+function describeFile(known, { File, Failed }) {
+  if (!known) return "shoal deploy reads this file, with the meaning that it has for docker compose up.";
+  if (File || Failed) return "The file that was last deployed from this page. It does not have later rollbacks, or changes from the command line.";
+  return draftOf(known) ? "No deployment from this page has ended yet." : "This stack was deployed from the command line, so its Compose file is in its project. Change it there.";
+}
 
 /** `known`: the stack's name; empty for a new one. */
 export function editor({ model, readOnly }, known) {
-  let stored = known ? "" : EXAMPLE;
-  const about = el("div", null, el("p.quiet", null, "Loading…"));
-  const name = el("input", { required: true, pattern: "[A-Za-z0-9][A-Za-z0-9_\\-]*", value: known, autocomplete: "off" });
-  const file = el("textarea.file", { rows: 16, spellcheck: "false", "aria-label": "Compose file", wrap: "off", readonly: readOnly, required: true,
-    input: () => (file.value === stored ? drafts.delete(known) : drafts.set(known, file.value)) }, drafts.get(known) ?? stored);
-  const discard = el("button", { type: "button", click() {
-    drafts.delete(known);
-    [file.value, restored.hidden] = [stored, true];
-  } }, "Discard it");
-  const restored = el("div.note.row", { hidden: !drafts.has(known) }, el("span", null, "This is your edit, which has not been deployed."), discard);
-  const warnOfLoss = (event) => drafts.has(known) && event.preventDefault();
-  addEventListener("beforeunload", warnOfLoss);
+  let stored = { File: known ? "" : EXAMPLE, Failed: "" };
+  const latest = () => stored.Failed || stored.File;
+  const [about, notes] = [el("div", null, el("p.quiet", null, "Loading…")), el("div")];
+  const name = el("input", { required: true, pattern: "[A-Za-z0-9][A-Za-z0-9_\\-]*", value: draftOf(known)?.name ?? known, autocomplete: "off", input: edited });
+  const file = el("textarea.file", { rows: 16, spellcheck: "false", "aria-label": "Compose file", wrap: "off", readonly: readOnly, required: true, input: edited });
+  file.value = draftOf(known)?.text ?? latest();
   const deploying = el("button.primary", null, "Deploy…");
   const opening = el("button", { type: "button", hidden: true, click: () => {
     [opening.hidden, form.hidden] = [true, false];
@@ -40,62 +40,75 @@ export function editor({ model, readOnly }, known) {
   const form = el("form.stack", { hidden: Boolean(known), submit: (event) => {
     event.preventDefault();
     doing(deploying, deploy);
-  } }, !known && el("label", null, el("span", null, "Name"), name), restored, file, !readOnly && deploying);
+  } }, !known && el("label", null, el("span", null, "Name"), name), notes, file, !readOnly && deploying);
   const result = known ? null : outcome(() => name.value);
+
+  function edited() {
+    const isStored = [stored.File, stored.Failed, ""].includes(file.value);
+    keepDraft(known, isStored ? null : { name: name.value, text: file.value });
+  }
+
+  function show(text) {
+    file.value = text;
+    edited();
+    drawNotes();
+    file.focus();
+  }
+
+  async function replaceWith(text) {
+    if (!draftOf(known) || await sure("Discard your edit", el("p", null, "It has not been deployed, and is stored nowhere else."), "Discard")) show(text);
+  }
+
+  function drawNotes() {
+    const note = (words, label, text) => el("div.note.row", null, el("span", null, words), label && el("button", { type: "button", click: () => replaceWith(text) }, label));
+    if (draftOf(known)) notes.replaceChildren(note("This is your edit, which has not been deployed.", "Discard it…", latest()));
+    else if (!stored.Failed || stored.Failed === stored.File) notes.replaceChildren();
+    else if (file.value === stored.Failed) notes.replaceChildren(note("The deployment of this file did not succeed.", stored.File && "Show the last one that did", stored.File));
+    else notes.replaceChildren(note("The deployment of a later file did not succeed.", "Show that file", stored.Failed));
+  }
+
+  /** Reads what the swarm has stored. A draft of the same text is no longer needed. */
+  async function readStored(stack) {
+    const found = await stackFile(stack);
+    for (const text of [found.File, found.Failed]) forgetDrafts(stack, text);
+    return found;
+  }
 
   async function deploy() {
     const [stack, body] = [name.value, { File: file.value }];
+    async function run(digest) {
+      // The page of a new stack appears before its deployment ends, and has to have the file too.
+      if (!known && !draftOf(stack)) keepDraft(stack, { name: stack, text: body.File });
+      try {
+        return await changeStack(stack, "deploy", { ...body, Confirmed: digest });
+      } finally {
+        const found = await readStored(stack).catch(() => null); // the draft stays
+        if (known && found) stored = found;
+        if (known) drawNotes();
+      }
+    }
     const succeeded = await planned(stack, { title: `Deploy ${stack}`, verb: "Deploy", words: ["Deploying…", "Deployed.", "The deployment did not succeed."],
       note: !known && servicesOf(model, stack).length > 0 && `The stack ${stack} exists already. This file replaces it.`,
-      plan: () => ask(stack, "plan", { ...body, WithDigest: true }), run: (digest) => ask(stack, "deploy", { ...body, Confirmed: digest }) });
-    if (succeeded) [stored, restored.hidden] = [body.File, true];
-    if (succeeded && drafts.get(known) === body.File) drafts.delete(known);
+      plan: () => changeStack(stack, "plan", { ...body, WithDigest: true }), run });
     if (succeeded && !known && form.isConnected) location.hash = stackLink(stack);
     return succeeded;
   }
 
   spot(about, async () => {
-    const { File, Fallback, Refusal } = await stackFile(known || "new");
-    const isForeign = known && !File;
-    const refusal = known && Refusal;
-    if (known) [stored, file.value] = [File, drafts.get(known) ?? File];
-    form.hidden = Boolean(isForeign) && !drafts.has(known);
+    const found = known ? await readStored(known) : await stackFile("new");
+    const refusal = known && found.Refusal;
+    if (known) {
+      stored = found;
+      file.value = draftOf(known)?.text ?? latest();
+    }
+    form.hidden = Boolean(known) && !file.value;
     opening.hidden = !form.hidden || readOnly || Boolean(refusal);
     deploying.hidden = Boolean(refusal);
-    fill(about, el("p.quiet", null, isForeign ? "This stack was deployed from the command line, so its Compose file is in its project. Change it there."
-      : known ? "The file that was last deployed from this page. It does not have later rollbacks, or changes from the command line."
-        : "shoal deploy reads this file, with the meaning that it has for docker compose up."),
-    refusal && !readOnly && el("p.note", null, `${refusal}.`),
-    Fallback && !readOnly && el("p.note", null, `${Fallback}, so docker stack deploy reads a file here. It does not keep services with their data, and records no history.`));
+    drawNotes();
+    fill(about, el("p.quiet", null, describeFile(known, found)), refusal && !readOnly && el("p.note", null, `${refusal}.`),
+      found.Fallback && !readOnly && el("p.note", null, `${found.Fallback}, so docker stack deploy reads a file here. It does not keep services with their data, and records no history.`));
   });
-  return { element: section("Compose file", about, opening, form, result?.element), close() {
-    removeEventListener("beforeunload", warnOfLoss);
-    result?.close();
-  } };
-}
-
-function removal({ model }, stack) {
-  async function remove() {
-    const services = servicesOf(model, stack);
-    const { Volumes, Warnings } = await get("swarm/volumes");
-    const volumes = Volumes.filter((volume) => isOfStack(model, volume, stack));
-    const lines = [
-      el("p", null, `This stops and removes ${plural(services.length, "service")}, and the stack's networks, secrets and configs.`),
-      el("ul.going", null, services.map((service) => el("li", null, service.Name))),
-      el("p", null, volumes.length ? "This data stays, but gets no further backups:" : "No volume of this stack was found."),
-      el("ul.going", null, volumes.map((volume) => el("li", null, `${volume.Name} on ${volume.Node}`))),
-      ...Warnings.map((text) => el("p.note", null, text)),
-    ];
-    if (!await sure(`Remove ${stack}`, lines, "Remove")) return false;
-    await ask(stack, "remove", { Services: services.map((service) => service.Name) });
-    location.hash = "#/";
-    return true;
-  }
-  const button = el("button.danger", { type: "button", click: () => doing(button, remove) }, "Remove the stack…");
-  return el("section.removal", { "aria-label": "Removal" }, el("h2", null, "Removal"),
-    el("p", null, "Removes the stack's services, networks, secrets and configs, and a Compose file that is stored here. ",
-      "Its volumes stay on their nodes, and its backups in their repository. Files that containers have written outside volumes are lost."),
-    el("p.quiet", null, "To delete the volumes too, run ", el("code", null, `shoal rm ${stack} --volumes`), "."), button);
+  return { element: section("Compose file", about, opening, form, result?.element), close: () => result?.close() };
 }
 
 export function settings(context, stack) {

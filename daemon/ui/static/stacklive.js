@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { el, facts, fill, section } from "./dom.js";
-import { polled } from "./forms.js";
+import { polled } from "./polling.js";
 import { shortName, stackLink } from "./stackstate.js";
 import { timeOf } from "./timeline.js";
 

@@ -1,6 +1,6 @@
 // What the feed says about a stack. No elements here.
 
-import { plural } from "./dom.js";
+import { plural } from "./format.js";
 import { byName } from "./model.js";
 
 export const stackLink = (name, ...rest) => ["#/stack", encodeURIComponent(name), ...rest.filter(Boolean)].join("/");

@@ -1,16 +1,18 @@
 // The overview of a stack: its problems, commit, addresses, services, data, jobs and usage.
 
 import { get } from "./api.js";
-import { bytes, el, fill, image, seconds, section, table } from "./dom.js";
-import { polled } from "./forms.js";
+import { el, fill, section, table } from "./dom.js";
+import { bytes, image, seconds } from "./format.js";
+import { routeLink } from "./httproutes.js";
 import { mark } from "./marks.js";
-import { remarks, taskCount, troubleList } from "./overview.js";
+import { closeAll, polled } from "./polling.js";
 import { cpus, rates, sparkline } from "./rates.js";
 import { MARKS, runsOf } from "./runs.js";
-import { routeLink } from "./service.js";
+import { remarks, taskCount } from "./servicecells.js";
 import { stackLive } from "./stacklive.js";
 import { isJob, servicesOf, shortName, stackLink, stackState } from "./stackstate.js";
 import { timeOf } from "./timeline.js";
+import { troubleList } from "./troubles.js";
 import { volumeList } from "./volumes.js";
 
 const REFRESH_MS = 5000;
@@ -114,6 +116,6 @@ export function stackStatus(context, stack) {
     fill(jobs, all.some(isJob) && section("Jobs", table("Jobs", ["Job", "Schedule", "Last run", "Result", "Next run", ""], all.filter(isJob).map(jobRow))));
   }
 
-  return { update: draw, showHistory: live.showHistory, close: () => [poll, live, data, usage].forEach((part) => part.close()),
+  return { update: draw, showHistory: live.showHistory, close: () => closeAll(poll, live, data, usage),
     element: el("div.detail.status", null, errors, trouble, live.element, section("Addresses", addresses), section("Services", services), section("Data", data.element), jobs, usage.element) };
 }

@@ -2,10 +2,12 @@
 // Of a task that the swarm has removed, the timeline and the node's kept log remain.
 
 import { get } from "./api.js";
-import { el, facts, fill, image, section } from "./dom.js";
-import { spot } from "./forms.js";
+import { el, facts, fill, section } from "./dom.js";
+import { image } from "./format.js";
 import { inside } from "./inside.js";
-import { keptLogs, logs } from "./logs.js";
+import { keptLog, taskLog } from "./logsources.js";
+import { logViewer } from "./logviewer.js";
+import { spot } from "./polling.js";
 import { timeOf } from "./timeline.js";
 
 const BAD = ["failed", "rejected", "orphaned"];
@@ -13,13 +15,14 @@ const ENDED = [...BAD, "complete", "shutdown", "remove"];
 
 export function task(context, id) {
   const { model } = context;
-  const [head, room, log, about] = [el("div"), el("div"), el("div"), el("div")];
-  let [within, output, shown, closed, removed] = [null, null, "", false, false];
+  const [head, room, about, log] = [el("div"), el("div"), el("div"), logViewer(id)];
+  let [within, logged, shown, closed, removed] = [null, "", "", false, false];
 
-  function showLog(make) {
-    if (output || closed) return;
-    output = make();
-    log.replaceChildren(output.element);
+  /** `kind`: changes when the task gets its node, and when it ends. */
+  function showLog(kind, source) {
+    if (kind === logged || closed) return;
+    logged = kind;
+    log.show(source);
   }
 
   function showInside(container) {
@@ -43,7 +46,7 @@ export function task(context, id) {
     const [entry] = (await get("swarm/timeline", { task: id })).Entries;
     removed = Boolean(entry);
     showInside("");
-    showLog(() => keptLogs({ task: id, node: entry?.NodeID ?? "" }));
+    showLog("kept", keptLog({ task: id, node: entry?.NodeID ?? "" }));
     if (!entry) return fill(head, el("h1", null, "This task was removed"));
     heading(entry.ID, entry.Name, entry.Text.split(" ")[0], entry.Action, entry.Reason, entry.Time);
     return fill(about, facts([["Node", nodeLink(entry.NodeID)], ["Exit code", entry.ExitCode || null], ["Task", `${id} (removed)`]]));
@@ -62,17 +65,17 @@ export function task(context, id) {
       ["Exit code", status.ContainerStatus?.ExitCode || null],
       ["Container", container?.slice(0, 12)],
     ]));
-    const path = `tasks/${id}/logs`;
-    showLog(() => (ENDED.includes(status.State) ? keptLogs({ task: id, node: found.NodeID ?? "" }, path) : logs(path)));
+    if (ENDED.includes(status.State)) showLog("kept", keptLog({ task: id, node: found.NodeID ?? "" }));
+    else showLog(`live on ${found.NodeID}`, taskLog(model, found));
     return showInside(status.State === "running" ? container : "");
   }
 
   return {
-    element: el("div.detail", null, head, room, section("Log", log), section("About", about)),
+    element: el("div.detail", null, head, room, section("Log", log.element), section("About", about)),
     title: "Task",
     close: () => {
       closed = true;
-      output?.close();
+      log.close();
       within?.close();
     },
     update(touched) {

@@ -1,8 +1,9 @@
 // What has happened: deployments and other events, failed tasks, and problems. The managers keep it.
 
 import { get } from "./api.js";
-import { dateTime, duration, el, fill, seconds } from "./dom.js";
-import { polled } from "./forms.js";
+import { el, fill } from "./dom.js";
+import { dateTime, duration, seconds } from "./format.js";
+import { polled } from "./polling.js";
 
 const REFRESH_MS = 5000;
 const PAGE = 100;

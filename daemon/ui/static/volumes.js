@@ -1,8 +1,11 @@
 // The volumes of all nodes or of one service, with their backups, standby copies and moves.
 
 import { change, get } from "./api.js";
-import { before, bytes, el, fill, seconds, section, table } from "./dom.js";
-import { doing, polled, sure } from "./forms.js";
+import { affected, sure } from "./dialogs.js";
+import { el, fill, section, table } from "./dom.js";
+import { before, bytes, seconds } from "./format.js";
+import { doing } from "./forms.js";
+import { polled } from "./polling.js";
 import { timeOf } from "./timeline.js";
 
 const REFRESH_MS = 5000;
@@ -46,9 +49,9 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
     return found ? el("a", { href: `#/service/${found.ID}` }, slot) : slot;
   }
 
-  function action(text, slot, work, node = "") {
-    const button = el("button", { type: "button", "data-key": `${text} ${slot} ${node}`, "aria-label": `${text} ${slot}`,
-      click: () => doing(button, () => work(slotOf(slot), slot).then(poll.now)) }, text);
+  function action(text, slot, work) {
+    const button = el("button", { type: "button", "data-key": `${text} ${slot}`, "aria-label": `${text} ${slot}`,
+      click: () => doing(button, () => work(slotOf(slot), slot).finally(poll.now)) }, text);
     return button;
   }
 
@@ -64,21 +67,26 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
     snapshots.scrollIntoView({ block: "nearest" });
   }
 
-  async function move({ name, number }, slot, from) {
-    const ready = [...model.nodes.values()].filter((node) => node.ID !== from && node.State === "ready" && node.Availability === "active");
-    const choice = el("select", null, ready.map((node) => el("option", { value: node.ID }, node.Name)));
-    const lines = [el("p", null, "The volumes are copied while the task runs. Then the task is stopped, and starts on the other node."),
-      el("label", null, el("span", null, "To node"), choice)];
-    if (await sure(`Move ${slot}`, lines, "Move")) await change("swarm/volumes/move", {}, { Service: name, Slot: number, Node: choice.value });
+  async function move({ name, number }, slot) {
+    // The button outlasts changes of its row.
+    const { Volumes } = await get("swarm/volumes", { service: name });
+    const own = Volumes.filter((each) => each.Slots.includes(slot));
+    const targets = own.find((each) => each.MoveTargets?.length)?.MoveTargets ?? [];
+    if (!targets.length) throw new Error(`No node can take the volumes of ${slot} now.`);
+    const choice = el("select", null, targets.map((id) => el("option", { value: id }, model.nodes.get(id)?.Name ?? id)));
+    const lines = [el("p", null, `These volumes are copied while their tasks run: ${own.map((each) => each.Name).join(", ")}. Then these tasks are stopped, and start on the other node:`),
+      affected("Tasks", [...new Set(own.flatMap((each) => each.Slots))]), el("label", null, el("span", null, "To node"), choice)];
+    return await sure(`Move ${slot}`, lines, "Move") && change("swarm/volumes/move", {}, { Service: name, Slot: number, Node: choice.value });
   }
 
-  /** A volume that several services share is backed up by those with a backup label, and none of them can move alone. */
-  function buttons({ Slots, Backup, Backups = {}, NodeID }) {
+  /** A volume that several services share is backed up by those with a backup label, and moves with all of them. */
+  function buttons({ Slots, Backup, Backups = {}, MoveTargets = [] }) {
     const isNumbered = (slot) => slotOf(slot).number > 0;
-    const [only] = Slots.length === 1 ? Slots.filter(isNumbered) : [];
-    const backedUp = Backup && (only ?? Object.keys(Backups).find(isNumbered));
-    return (only || backedUp) && el("span.buttons", null, backedUp && [action("Back up", backedUp, backUp), action("Snapshots", backedUp, showSnapshots)],
-      only && model.nodes.size > 1 && action("Move…", only, (...slot) => move(...slot, NodeID), NodeID));
+    const first = Slots.find(isNumbered);
+    const backedUp = Backup && (Object.keys(Backups).find(isNumbered) ?? first);
+    const moved = MoveTargets.length > 0 && first;
+    return (moved || backedUp) && el("span.buttons", null, backedUp && [action("Back up", backedUp, backUp), action("Snapshots", backedUp, showSnapshots)],
+      moved && action("Move…", moved, move));
   }
 
   const poll = polled(list, REFRESH_MS, async (signal) => {

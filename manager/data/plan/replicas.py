@@ -117,7 +117,7 @@ def _check_second_writer(plan: Plan, service: Planned, places: list[Place]) -> N
 
 def _check_scaled_writers(plan: Plan, service: Planned, places: list[Place], nodes: int) -> None:
     """A count in a file declares that the program runs in several replicas, and `shoal scale` does not. So it must not
-    cause the fault `two-writers`, nor give any data its first second writer. `nodes`: over how many the replicas spread."""
+    cause the fault `two-writers`, nor end any data's single writer. `nodes`: over how many the replicas spread."""
     placement = service.spec.task_template.placement
     is_one_per_node = service.replicas <= nodes or (placement is not None and placement.max_replicas == 1)
     if is_one_per_node or service.before is None or service.replicas <= replicas_of(service.before.spec):

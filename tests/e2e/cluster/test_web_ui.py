@@ -49,6 +49,7 @@ async def test_a_service_is_scaled_updated_and_rolled_back(swarm_lab: Lab, brows
 
         await tab.fill("input[type=text]", "busybox:1.35")
         await tab.click("button", "Update")
+        await tab.click("dialog button", "Update")
         await tab.until("document.querySelector('.detail').innerText.includes('TaskTemplate.ContainerSpec.Image')")
         await tab.until(f"{IMAGE} === 'busybox:1.35'")
         await tab.click("button", "Roll back")
@@ -83,6 +84,7 @@ async def test_the_web_ui_shows_the_progress_of_an_update(swarm_lab: Lab, browse
         await tab.until_text("3 of 3 tasks running")
         await tab.fill("input[type=text]", "busybox:1.35")
         await tab.click("button", "Update")
+        await tab.click("dialog button", "Update")
         await tab.until_text("updating, 1 of 3 tasks done")
         await tab.click("nav a", "Swarm")
         await tab.until_text("web: updating, 1 of 3 tasks done")
@@ -92,6 +94,7 @@ async def test_the_web_ui_shows_the_progress_of_an_update(swarm_lab: Lab, browse
         await tab.until_text("rolling back, 3 of 3 tasks done")
         await tab.fill("input[type=text]", "127.0.0.1:1/none")  # nobody serves it
         await tab.click("button", "Update")
+        await tab.click("dialog button", "Update")
         await tab.until_text("update paused at 0 of 3 tasks")
         await tab.until_text("due to failure or early termination of task")
         assert not tab.complaints

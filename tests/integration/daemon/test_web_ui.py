@@ -436,7 +436,7 @@ def test_the_daemon_serves_the_web_ui(page_api: Api) -> None:
 
 
 @pytest.mark.usefixtures("swarm")
-@pytest.mark.parametrize("kind", ["shared", "guarded", "anonymous"])
+@pytest.mark.parametrize("kind", ["shared", "plain", "guarded", "anonymous"])
 async def test_scaling_a_service_with_data_is_checked_before_it_applies(
     page_api: Api, browser: Browser, kind: str
 ) -> None:
@@ -445,7 +445,8 @@ async def test_scaling_a_service_with_data_is_checked_before_it_applies(
         mount |= {"Source": "rows-{{.Task.Slot}}", "VolumeOptions": {"Labels": {ANONYMOUS_LABEL: "/data"}}}
     command = ["sh", "-c", "echo row > /data/rows; echo wrote $((6 * 7)); exec sleep 1000"]
     template = {"ContainerSpec": {"Image": "busybox", "Args": command, "StopGracePeriod": 1, "Mounts": [mount]}}
-    labels = {"shoal.volumes": "stay" if kind == "shared" else "move"}
+    labels = {"shared": {"shoal.share-volumes": "true"}, "plain": {}}.get(kind, {"shoal.volumes": "move"})
+    is_refused = kind in ("plain", "guarded")
     page_api.ok("POST", "/services/create", {"Name": kind, "TaskTemplate": template, "Labels": labels})
 
     def read_count() -> int:
@@ -462,6 +463,6 @@ async def test_scaling_a_service_with_data_is_checked_before_it_applies(
             await tab.until_text("new replicas start empty")
             assert read_count() == 1
             await tab.click("dialog button", "Scale without that data")
-        await tab.until_text("Nothing was scaled" if kind == "guarded" else "2 of 2 tasks running")
-        assert read_count() == (1 if kind == "guarded" else 2)
+        await tab.until_text("Nothing was scaled" if is_refused else "2 of 2 tasks running")
+        assert read_count() == (1 if is_refused else 2)
     page_api.ok("DELETE", f"/services/{kind}")

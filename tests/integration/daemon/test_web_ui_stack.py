@@ -13,10 +13,9 @@ from api.client.aio import AsyncClient
 from api.errors import InvalidArgument, ShoalError
 from api.types.labels import STACK_LABEL
 from daemon.ui.stacks import StackFile, Stacks
-from tests.browser import Browser, Tab, serve_web_ui
+from tests.browser import Browser, serve_web_ui
 from tests.integration.shoald import Api, running
 from tests.support.deploy import Project, docker_with_compose
-from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 HARM = "<img src=x onerror=window.harmed=1>"
@@ -97,12 +96,6 @@ def revisions(api: Api) -> list[tuple[str, int]]:
     ]
 
 
-async def shows(tab: Tab, selector: str, text: str, *, without: str = "\0") -> None:
-    shown_text = f"(document.querySelector({json.dumps(selector)})?.innerText ?? '')"
-    script = f"{shown_text}.includes({json.dumps(text)}) && !{shown_text}.includes({json.dumps(without)})"
-    await tab.until(script, DEADLINE_S)
-
-
 async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_path) -> None:
     project = Project(api, tmp_path)
     project.write({"compose.yaml": SHOP})
@@ -117,7 +110,7 @@ async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_p
             await tab.click(".stacks a", "shop")
             await tab.click(".tabs a", "Deployments")
             await tab.click("summary", "Changes: web")
-            await shows(tab, ".revisions details", "deploy.update_config.monitor", without="environment.")
+            await tab.until_in(".revisions details", "deploy.update_config.monitor", without="environment.")
             buttons = await tab.run("[...document.querySelectorAll('main button')].map((each) => each.innerText)")
             assert not [text for text in buttons if text.startswith(("Roll back", "Return", "Back up", "Remove"))]
             assert "Settings" not in await tab.run("document.querySelector('.tabs').innerText")
@@ -126,30 +119,30 @@ async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_p
         with serve_web_ui(api.path) as link:
             tab = await browser.open(link)
             await tab.resize(1280, 900)
-            await shows(tab, "table.services", "update paused due")
+            await tab.until_in("table.services", "update paused due")
             assert await tab.run(f"{{ {LONG_CELLS}; {TABLE_FITS} }}")
             await tab.click(".stacks li.bad a", "shop")
-            await shows(tab, "section[aria-label=Problems]", "shop_web")
-            await shows(tab, "section[aria-label=Data]", "shop_data")
-            await shows(tab, "section[aria-label=Jobs]", "29 Feb")
+            await tab.until_in("section[aria-label=Problems]", "shop_web")
+            await tab.until_in("section[aria-label=Data]", "shop_data")
+            await tab.until_in("section[aria-label=Jobs]", "29 Feb")
             assert await tab.run(WORDS_STAY_WHOLE)
 
             await tab.click("a", "Read the logs")
-            await shows(tab, ".log", f"panic: {HARM}")
-            await shows(tab, ".log", "ready for queries")
+            await tab.until_in(".log", f"panic: {HARM}")
+            await tab.until_in(".log", "ready for queries")
             project.command("exec", "shop_db", "--", "sh", "-c", "echo a new line >>/data/live")
-            await shows(tab, ".log", "a new line")
+            await tab.until_in(".log", "a new line")
             await tab.run(VISIBILITY % "true")
             await tab.until(FEED_ENDED)
             project.command("exec", "shop_db", "--", "sh", "-c", "echo while hidden >>/data/live")
             await tab.run(VISIBILITY % "false")
-            await shows(tab, ".log", "while hidden", without="removed")
+            await tab.until_in(".log", "while hidden", without="removed")
             await tab.fill("input[type=search]", "QUERIES (3+")
             await tab.press("Enter")  # empties the pane, so the line has to come from the node's search
-            await shows(tab, ".log", "ready for queries", without="panic")
+            await tab.until_in(".log", "ready for queries", without="panic")
             await tab.run("location.hash = '#/stack/shop'")
             await tab.click("a[aria-label='Logs of shop_db']")
-            await shows(tab, ".log", "ready for queries", without="panic")
+            await tab.until_in(".log", "ready for queries", without="panic")
 
             await tab.click(".tabs a", "Settings")
             await tab.until_text("This stack was deployed from the command line")
@@ -157,21 +150,21 @@ async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_p
 
             await tab.click(".tabs a", "Deployments")
             await tab.click("summary", "Changes: web")
-            await shows(tab, ".revisions details", "environment.PASSWORD: changed", without="-value")
+            await tab.until_in(".revisions details", "environment.PASSWORD: changed", without="-value")
             await tab.run(f"location.hash = '#/service/{api.ok('GET', '/services/shop_web')['ID']}'")
             await tab.until_text("Replace all tasks")
             await tab.click("button:enabled", "Roll back")  # a service's button leads to the rollback of its stack
-            await shows(tab, "dialog", "environment.RELEASE: changed")
+            await tab.until_in("dialog", "environment.RELEASE: changed")
             assert revisions(api) == [("succeeded", 0), ("failed", 0)]
             await tab.click("dialog button", "Roll back")
-            await shows(tab, ".outcome", "shop is back at revision 1")
-            await shows(tab, ".verdict", "2 of 2 tasks running")
+            await tab.until_in(".outcome", "shop is back at revision 1")
+            await tab.until_in(".verdict", "2 of 2 tasks running")
             assert revisions(api) == [("succeeded", 0), ("failed", 0), ("succeeded", 1)]
             assert "RELEASE=good" in api.ok("GET", "/services/shop_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
             assert (await tab.run("window.harmed"), tab.complaints) == (None, [])
 
             await tab.click("button", "Roll back")  # the command's own refusal
-            await shows(tab, ".outcome", "shop has no earlier revision that succeeded")
+            await tab.until_in(".outcome", "shop is back at revision 1, and has no earlier release")
 
 
 @pytest.fixture
@@ -245,20 +238,20 @@ async def test_the_page_explains_a_failure_and_offers_the_rollback_for_a_problem
         with serve_web_ui(api.path) as link:
             tab = await browser.open(link)
             await tab.click(".stacks a", "notes")
-            await shows(tab, ".failure", "notes_job: failed")
-            await shows(tab, ".failure", f"panic: {HARM}")
+            await tab.until_in(".failure", "notes_job: failed")
+            await tab.until_in(".failure", f"panic: {HARM}")
             await tab.click(".tabs a", "Deployments")
-            await shows(tab, ".revisions .failure", "Not deployed: notes_web")
+            await tab.until_in(".revisions .failure", "Not deployed: notes_web")
             await tab.click("summary", "Changes: none")
-            await shows(tab, ".revisions details", "No setting has changed", without="Updated")
+            await tab.until_in(".revisions details", "No setting has changed", without="Updated")
 
             await tab.click(".tabs a", "Overview")
             project.write({"compose.yaml": json.dumps({"services": {"web": web | {"command": ["false"]}}})})
             project.deploy("notes", "--detach")
-            await shows(tab, ".stackpage", "A problem began with revision 3", without="panic")
-            await shows(tab, "section[aria-label=Problems]", "shoal rollback notes")
+            await tab.until_in(".stackpage", "A problem began with revision 3", without="panic")
+            await tab.until_in("section[aria-label=Problems]", "shoal rollback notes")
             await tab.click("button", "Roll back")
             await tab.click("dialog button", "Roll back")
-            await shows(tab, ".outcome", "notes is back at revision 1")
-            await shows(tab, ".stackpage", "1 of 1 task running", without="A problem began")
+            await tab.until_in(".outcome", "notes is back at revision 1")
+            await tab.until_in(".stackpage", "1 of 1 task running", without="A problem began")
             assert (await tab.run("window.harmed"), tab.complaints) == (None, [])

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from api.wire.loglines import visible_text
 from daemon.ui.server import FILES
 from lab.paths import TOOLS
 
@@ -139,7 +140,7 @@ def test_the_test_container_of_doctor_is_no_event() -> None:
     messages = [{"Event": event("web")}, {"Past": [event("shoal-selftest-1a"), event("db"), event("web")]}]
     script = f"""const model = new it.Model();
         for (const message of {json.dumps(messages)}) model.take(message);
-        return model.events.map((each) => each.text);"""
+        return model.log.events.map((each) => each.text);"""
     assert run("model.js", script) == ["container web: start", "container db: start"]
 
 
@@ -182,7 +183,7 @@ def test_spec_differences_are_shown_with_units() -> None:
         "Resources": {"MemoryBytes": 64_000_000, "NanoCPUs": 5 * 10**8},
         "Image": "a",
     }
-    assert run("service.js", f"return it.differences({json.dumps(before)}, {json.dumps(now)});") == [
+    assert run("specdiff.js", f"return it.differences({json.dumps(before)}, {json.dumps(now)});") == [
         ["UpdateConfig.Delay", "0", "1m30s"],
         ["Resources.MemoryBytes", "50 MB", "64 MB"],
         ["Resources.NanoCPUs", "–", "0.5 CPUs"],
@@ -191,7 +192,7 @@ def test_spec_differences_are_shown_with_units() -> None:
 
 def test_frames_of_logs_are_put_together() -> None:
     assert run(
-        "logs.js",
+        "logtext.js",
         """const data = new Uint8Array([1, 0, 0, 0, 0, 0, 0, 2, 104, 105, 2, 0, 0, 0, 0, 0, 0, 1, 33]);
         const frames = new it.Frames();
         return [...data].flatMap((each) => frames.take(new Uint8Array([each])))
@@ -199,19 +200,32 @@ def test_frames_of_logs_are_put_together() -> None:
     ) == [[1, "hi"], [2, "!"]]
 
 
-def test_a_line_of_a_log_has_its_time_and_writer() -> None:
-    lines = ["2026-12-20T10:00:00.123456789Z hello  you", "no time", "2026-12-20T10:00:00.123456789Z a=b,c=d"]
-    whose = "(details) => details.toUpperCase()"
-    assert run("logs.js", f"return {json.dumps(lines)}.map((line) => Object.values(it.parts(line)));") == [
-        ["2026-12-20T10:00:00.123456789Z", "", "hello  you"],
-        ["", "", "no time"],
-        ["2026-12-20T10:00:00.123456789Z", "", "a=b,c=d"],
+def test_an_entry_of_a_log_begins_with_its_time() -> None:
+    entries = ["1970-01-01T00:00:01.000250000Z hello  you", "no time"]
+    assert run("logtext.js", f"return {json.dumps(entries)}.map((each) => Object.values(it.stamped(each)));") == [
+        ["1970-01-01T00:00:01.000250000Z", 1000.25, "hello  you"],
+        ["", 0, "no time"],
     ]
-    assert run("logs.js", f"return {json.dumps(lines)}.map((line) => Object.values(it.parts(line, {whose})));") == [
-        ["2026-12-20T10:00:00.123456789Z", "HELLO", " you"],
-        ["", "NO", "time"],
-        ["2026-12-20T10:00:00.123456789Z", "A=B,C=D", ""],
-    ]
+
+
+def test_the_parts_of_a_line_are_joined_within_a_character() -> None:
+    script = """const joiner = new it.Joiner();
+        const parts = [[1, [97, 0xc3]], [2, [120, 10]], [1, [0xbc, 10]], [1, [122]]];
+        const lines = parts.flatMap(([stream, bytes], time) =>
+            joiner.take(stream, { time, text: joiner.decode(stream, new Uint8Array(bytes)) }));
+        return [...lines, ...joiner.rest()].map(Object.values);"""
+    assert run("logtext.js", script) == [[1, "x\n"], [0, "aü\n"], [3, "z"]]
+
+
+def test_the_page_and_the_nodes_see_the_same_text() -> None:
+    texts = {
+        "\x1b[1;31mERROR\x1b[0m disk full\r": "ERROR disk full",
+        "\x1b(B\x1b[mreset\x1b7": "reset",
+        "\x1b]8;;http://a.test\x1b\\link\x1b]8;;\x07": "link",
+        "a\tb\x00\x9b [31m é\x1b": "a\tb [31m é",
+    }
+    assert list(map(visible_text, texts)) == list(texts.values())
+    assert run("logtext.js", f"return {json.dumps(list(texts))}.map(it.visibleText);") == list(texts.values())
 
 
 def test_a_form_becomes_a_service_and_a_container() -> None:
@@ -221,7 +235,7 @@ def test_a_form_becomes_a_service_and_a_container() -> None:
         "volumes": "data:/data\n/srv:/srv:ro",
     }  # fmt: skip
     service, container = run(
-        "create.js", f"const values = {json.dumps(values)}; return [it.serviceOf(values), it.containerOf(values)];"
+        "specs.js", f"const values = {json.dumps(values)}; return [it.serviceOf(values), it.containerOf(values)];"
     )
     spec = service["TaskTemplate"]["ContainerSpec"]
     assert spec["Args"] == container["Cmd"] == ["sh", "-c", "echo 'a b'", "c d", 'e "f"']
@@ -242,7 +256,7 @@ def test_a_form_becomes_a_service_and_a_container() -> None:
     ("call", "why"), [("ports('a:b')", "Invalid port a:b"), ("mounts('data')", "Invalid mount data")]
 )
 def test_invalid_form_input_is_named(call: str, why: str) -> None:
-    assert why in run("create.js", f"try {{ it.{call}; }} catch (error) {{ return error.message; }}")
+    assert why in run("specs.js", f"try {{ it.{call}; }} catch (error) {{ return error.message; }}")
 
 
 def test_a_run_has_the_result_of_its_last_tasks() -> None:
@@ -306,7 +320,7 @@ def test_the_writes_of_one_deployment_are_one_event() -> None:
     ]
     script = f"""const model = new it.Model();
         for (const Event of {json.dumps(events)}) model.take({{ Event }});
-        return model.events.map((each) => [each.time, each.text]);"""
+        return model.log.events.map((each) => [each.time, each.text]);"""
     assert run("model.js", script) == [[60, "Service web updated"], [1, "Service web updated"]]
 
 
@@ -342,5 +356,5 @@ def test_routine_events_of_the_engine_are_marked() -> None:
     ]
     script = f"""const model = new it.Model();
         for (const Event of {json.dumps(events)}) model.take({{ Event }});
-        return model.events.filter((each) => !each.routine).map((each) => each.text);"""
+        return model.log.events.filter((each) => !each.routine).map((each) => each.text);"""
     assert run("model.js", script) == ["Secret s created", "container c: oom"]

@@ -1,0 +1,152 @@
+"""Compose files that are pasted into the web UI, in a browser."""
+
+from __future__ import annotations
+
+import json
+import os
+
+import pytest
+
+from lab.paths import TOOLS
+from tests.support.deploy import docker_with_compose
+from tests.support.web_ui import HARM, open_web_ui, swarm_of_one
+
+pytestmark = pytest.mark.root
+
+
+@pytest.fixture(scope="module")
+def api():
+    with swarm_of_one() as found:
+        yield found
+
+
+NAMES = ("api", "cache", "db", "web")
+TEXT = "document.querySelector('textarea')?.offsetParent && document.querySelector('textarea').value"
+
+
+@pytest.fixture
+def compose(monkeypatch):
+    with docker_with_compose() as programs:
+        monkeypatch.setenv("PATH", f"{programs}:{os.environ['PATH']}")
+        yield
+
+
+@pytest.fixture
+def no_compose(monkeypatch):
+    monkeypatch.setenv("PATH", f"{TOOLS / 'bin'}:{os.environ['PATH']}")
+
+
+def file_of(names, release=1, **settings):
+    service = {"image": "busybox", "init": True, "command": ["sleep", "1d"], "environment": {"RELEASE": str(release)}}
+    service |= {"restart": "always", "deploy": {"update_config": {"monitor": "1s"}}} | settings
+    return json.dumps({"version": "3.8", "services": dict.fromkeys(names, service)})
+
+
+def container_of(api, name):
+    return api.ok("GET", f"/services/{name}")["Spec"]["TaskTemplate"]["ContainerSpec"]
+
+
+async def paste(tab, stack, text):
+    await tab.go("stack")
+    await tab.fill("form.stack input", stack)
+    await tab.fill("textarea", text)
+    await tab.click("button", "Deploy")
+
+
+async def deploy_again(tab, text):
+    await tab.until(TEXT)
+    await tab.fill("textarea", text)
+    await tab.click("button", "Deploy")
+    await tab.until_in("dialog", "Deploy")
+    await tab.click("dialog button", "Deploy")
+    await tab.until_in(".outcome", "Dismiss")
+    return await tab.run("document.querySelector('.outcome').innerText")
+
+
+async def deploy_new(tab, stack, text):
+    await paste(tab, stack, text)
+    await tab.until_in("dialog", f"Deploy {stack}")
+    plan = await tab.run("document.querySelector('dialog').innerText")
+    await tab.click("dialog button", "Deploy")
+    await tab.until_in(".stackpage .outcome", "Deployed.")
+    return plan
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("host", ["compose", "no_compose"])
+async def test_a_file_of_several_services_is_deployed_ten_times(api, request, host):
+    request.getfixturevalue(host)
+    async with open_web_ui(api) as tab:
+        plan = await deploy_new(tab, host, file_of(NAMES))
+        assert ("docker stack deploy reads this file" in plan) == (host == "no_compose")
+        await tab.click(".tabs a", "Settings")
+        for release in range(2, 11):
+            await tab.click(".outcome button", "Dismiss")
+            assert (await deploy_again(tab, file_of(NAMES, release))).startswith("Deployed.")
+            assert [container_of(api, f"{host}_{name}")["Env"] for name in NAMES] == [[f"RELEASE={release}"]] * 4
+    for name in NAMES:
+        api.ok("DELETE", f"/services/{host}_{name}")
+
+
+@pytest.mark.usefixtures("compose")
+async def test_a_pasted_file_outlasts_a_refusal_a_failure_and_a_reload(api):
+    crashing = file_of(["web"], command=["sh", "-c", f"exit 3 # {HARM}"])
+    async with open_web_ui(api) as tab:
+        await paste(tab, "lost", "services: {web: {image: busybox, colour: red}}")
+        await tab.until_in(".outcome", "compose.yaml", without="shoald-stack-")
+        await tab.reload()
+        assert tab.questions == ["beforeunload"]
+        await tab.until(f"({TEXT})?.includes('colour') && document.querySelector('form.stack input').value === 'lost'")
+        await paste(tab, "lost", "services: {web: {build: .}}")
+        await tab.until_in(".outcome", "run shoal deploy in the project's directory", without="--no-build")
+
+        await paste(tab, "lost", crashing)
+        await tab.click("dialog button", "Deploy")
+        await tab.until_in(".outcome", "The deployment did not succeed")
+    async with open_web_ui(api) as tab:  # another browser, so the swarm has the file
+        await tab.go("stack/lost/settings")
+        await tab.until_text("The deployment of this file did not succeed")
+        assert await tab.run(TEXT) == crashing
+        assert (await deploy_again(tab, file_of(["web"]))).startswith("Deployed.")
+        await tab.click(".outcome button", "Dismiss")
+        assert "did not succeed" in await deploy_again(tab, crashing)
+        await tab.reload()
+        await tab.click("button", "Show the last one that did")
+        assert (await tab.run(TEXT), tab.questions) == (file_of(["web"]), [])
+    api.ok("DELETE", "/services/lost_web")
+
+
+@pytest.mark.usefixtures("compose")
+async def test_a_rollback_after_a_change_by_hand_undoes_only_that_change(api):
+    async def change_image():
+        await tab.go(f"service/{api.ok('GET', '/services/hand_web')['ID']}")
+        await tab.until("document.querySelector('input[type=text]')?.value.startsWith('busybox')")
+        await tab.fill("input[type=text]", "busybox:1.35")
+        await tab.press("Enter")
+        await tab.click("dialog button", "Update")
+        await tab.until_in("section[aria-label=About] dd", "busybox:1.35")
+
+    def assert_second_release():
+        assert not container_of(api, "hand_web")["Image"].startswith("busybox:1.35")
+        assert [container_of(api, f"hand_{name}")["Env"] for name in ("db", "web")] == [["RELEASE=2"]] * 2
+
+    async with open_web_ui(api) as tab:
+        await deploy_new(tab, "hand", file_of(["db", "web"]))
+        await tab.click(".tabs a", "Settings")
+        await tab.click(".outcome button", "Dismiss")
+        await deploy_again(tab, file_of(["db", "web"], 2))
+
+        await change_image()
+        await tab.click("button", "Roll back")
+        await tab.until_in("dialog", "Roll back hand_web", without="RELEASE")
+        await tab.click("dialog button", "Roll back")
+        await tab.until_in("section[aria-label=About] dd", "busybox", without="1.35")
+        assert_second_release()
+
+        await change_image()
+        await tab.go("stack/hand/deployments")
+        await tab.click("button", "Roll back")
+        await tab.until_in("dialog", "hand_web", without="hand_db")
+        await tab.click("dialog button", "Roll back")
+        await tab.until_in(".outcome", "hand is back at revision 2")
+        assert_second_release()

@@ -1,0 +1,154 @@
+"""What the web UI asks before something stops, and what it shows afterwards, in a browser."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.browser import Browser, serve_web_ui
+from tests.support.waiting import until
+from tests.support.web_ui import HARM, create_service, open_web_ui, swarm_of_one
+
+pytestmark = pytest.mark.root
+
+
+@pytest.fixture(scope="module")
+def api():
+    with swarm_of_one() as found:
+        yield found
+
+
+def with_volume(name):
+    return {"Mounts": [{"Type": "volume", "Source": name, "Target": "/data"}]}
+
+
+async def cancel_by_keyboard(tab, *texts):
+    for text in texts:
+        await tab.until_in("dialog", text)
+    assert await tab.run("document.activeElement.innerText") == "Cancel"
+    await tab.press("Escape")
+    await tab.until(
+        "!document.querySelector('dialog') && document.activeElement.matches('main :is(button, input, select)')"
+    )
+
+
+async def test_nothing_stops_a_service_without_a_question(api):
+    ports = {"Ports": [{"PublishedPort": 8099, "TargetPort": 80, "PublishMode": "host"}]}
+    service = create_service(api, "web", "true", container=with_volume("pages"), EndpointSpec=ports)
+    async with open_web_ui(api) as tab:
+        await tab.go(f"service/{service}")
+        await tab.until_text("1 of 1 tasks running")
+        before = api.ok("GET", "/services/web")["Spec"]
+        for field, text, expected in [
+            ("Tasks", "0", ["Scale web", "web will be down", "port 8099/tcp"]),
+            ("Image", "busybox:1.35", ["Update web", "busybox:1.35", "replaced"]),
+            ("Replace all tasks", "", ["Restart web", "replaced"]),
+            ("Remove web", "", ["Remove web", "1 running task", "port 8099/tcp", "pages"]),
+        ]:
+            await tab.tab_to(field)
+            if text:
+                await tab.type(text)
+            await tab.press("Enter")
+            await cancel_by_keyboard(tab, *expected)
+        await tab.click("summary", "Edit labels")
+        await tab.fill("textarea", f"note={HARM}")
+        await tab.click("button", "Save labels")
+        await cancel_by_keyboard(tab, HARM)
+        assert api.ok("GET", "/services/web")["Spec"] == before
+
+        (container,) = api.ok("GET", "/containers/json")
+        await tab.go(f"container/{container['Id']}")
+        await tab.click("button", "Stop")
+        await cancel_by_keyboard(tab, "Stop web.1", "8099", "a task of the service web")
+        assert api.inspect(container["Id"])["State"]["Running"]
+
+        await tab.go(f"service/{service}")
+        await tab.until_text("1 of 1 tasks running")
+        await tab.fill("input[type=number]", "0")
+        await tab.press("Enter")
+        await tab.until_in("dialog", "web will be down")
+        await tab.tab_to("Scale")
+        await tab.press("Enter")
+        await tab.until_text("0 of 0 tasks running")
+        until(lambda: not api.ok("GET", "/containers/json", all=1), what="the removal of the task")
+        await tab.go("host")
+        await tab.until_in("section[aria-label=Volumes]", "web.1", without="Remove…")
+        assert "nobody" not in await tab.run("document.querySelector('section[aria-label=Volumes]').innerText")
+    api.ok("DELETE", "/services/web")
+
+
+async def test_a_drain_names_what_stops_and_is_shown_afterwards(api):
+    (node,) = api.ok("GET", "/nodes")
+    api.ok(
+        "POST",
+        f"/nodes/{node['ID']}/update",
+        node["Spec"] | {"Labels": {"disk": "ssd"}},
+        version=node["Version"]["Index"],
+    )
+    placement = {"Placement": {"Constraints": ["node.labels.disk==ssd"]}}
+    create_service(
+        api, "db", "true", container=with_volume("rows"), Labels={"shoal.volumes": "stay"}, TaskTemplate=placement
+    )
+
+    async def set_availability(value):
+        await tab.run(f"document.querySelector('.actions select').value = '{value}'")
+        await tab.click("button", "Set")
+
+    async with open_web_ui(api) as tab:
+        await tab.until_text("1 service, 1 task running")
+        await tab.go(f"node/{node['ID']}")
+        await tab.until("document.querySelector('textarea')?.value === 'disk=ssd'")
+        await tab.fill("textarea", "disk=hdd")
+        await tab.click("button", "Save")
+        await cancel_by_keyboard(tab, "db: node.labels.disk==ssd")
+        await set_availability("drain")
+        await cancel_by_keyboard(tab, "db will be down until this node is active again, because its data is here")
+        assert api.ok("GET", "/nodes")[0]["Spec"] == node["Spec"] | {"Labels": {"disk": "ssd"}}
+        await set_availability("drain")
+        await tab.click("dialog button", "Drain")
+        await tab.until_text("db waits for this node")
+        assert await tab.run("!!document.querySelector('.verdict.warn')")
+        await tab.go("")
+        await tab.until_in(".health .verdict", "1 service waits for a drained node")
+        await tab.go(f"node/{node['ID']}")
+        await tab.until("document.querySelector('.actions select')?.value === 'drain'")
+        await set_availability("active")
+        await tab.until("!!document.querySelector('.verdict.good')")
+    api.ok("DELETE", "/services/db")
+
+
+async def test_the_table_of_services_shows_the_tag(api):
+    none = {"Replicated": {"Replicas": 0}}
+    for name, image in [("short", "postgres:16.4-alpine"), ("long", "127.0.0.1:1/team/shop/backend-worker:2.14.0")]:
+        create_service(api, name, "true", container={"Image": image}, Mode=none)
+    async with open_web_ui(api) as tab:
+        await tab.until_in("table.services", "postgres:16.4-alpine")
+        cells = "[...document.querySelectorAll('td.image')]"
+        assert await tab.run(f"{cells}.every((cell) => cell.scrollWidth <= cell.clientWidth && cell.clientWidth > 150)")
+
+
+async def test_wrong_addresses_and_a_reader_get_a_plain_page(api):
+    async with open_web_ui(api, "--reader") as tab:
+        for place in (
+            "stack/%E0",
+            "create/service",
+            "constructor",
+            "stack",
+            "create/x",
+            "create/container",
+            "service/",
+        ):
+            is_form = place in ("create/service", "stack", "create/container")
+            await tab.go(place)
+            await tab.until_in("h1", "Read-only session" if is_form else "Page not found")
+            assert not await tab.run("document.querySelectorAll('main button').length")
+
+
+async def test_a_login_link_works_in_a_tab_without_a_session_and_its_end_is_explained(api):
+    async with Browser() as browser:
+        with serve_web_ui(api.path) as link:
+            tab = await browser.open(link.partition("#")[0])
+            await tab.until_text("You need a login link")
+            await tab.call("Page.navigate", url=link)
+            await tab.until_in("#link", "Live")
+        await tab.until_in("#link", "The web UI server does not respond", without="engine")
+        await tab.until_in("#old", "If shoal open has ended")
