@@ -88,7 +88,7 @@ def run_shoal(
     user: int | None,
     cancelled: threading.Event,
 ) -> list[str]:
-    """Run `shoal deploy`, `rollback` or `rm` as `run_docker_stack` runs `docker stack`. Returns its warnings and its
+    """Run a stack command of `shoal` as `run_docker_stack` runs `docker stack`. Returns its warnings and its
     output, as lines. `text` is in `FILE`, and `author` goes into the history. `plan`: see `confirmedplan.VARIABLE`."""
     if user is None:
         command = interpreter.command("cli.__main__", *words, libraries=True)

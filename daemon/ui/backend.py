@@ -149,18 +149,31 @@ class UiBackend:
             else:
                 log.info("page stack %s rollback=%s", who, name)
                 await _reply_with(line, partial(stacks.roll_back, name, what.revision, what.confirmed, user))
-        elif what.verb == "plan":
+        elif what.verb.startswith("plan"):
             await _run_until_disconnect(line, _reply_with(line, partial(self._plan_stack, what)))
         else:
             log.info("page stack %s %s=%s", who, what.verb, name)
-            if what.verb == "remove":
-                await stacks.remove(name, user, what.services)
-            elif lines := await stacks.deploy(name, StackFile(file=what.file), user, what.confirmed):
+            if lines := await self._change_stack(what, user):
                 await _reply(line, msgspec.json.encode(lines))
-                return
-            await _reply(line, b"", status=204)
+            else:
+                await _reply(line, b"", status=204)
+
+    async def _change_stack(self, what: wire.ChangeStack, user: str) -> list[str]:
+        """Returns the command's output."""
+        if what.verb == "stop":
+            return await self._stacks.stop(what.name, what.confirmed or "", user)
+        if what.verb == "start":
+            return await self._stacks.start(what.name, user)
+        if what.verb == "remove":
+            await self._stacks.remove(what.name, user, what.confirmed)
+            return []
+        return await self._stacks.deploy(what.name, StackFile(file=what.file), user, what.confirmed)
 
     async def _plan_stack(self, what: wire.ChangeStack) -> object:
+        if what.verb == "plan-stop":
+            return await self._stacks.plan_stop(what.name)
+        if what.verb == "plan-remove":
+            return await self._stacks.plan_removal(what.name)
         plan = await self._stacks.plan(what.name, StackFile(file=what.file))
         return plan if what.with_digest else plan.lines
 

@@ -1,4 +1,4 @@
-"""Stacks of the swarm: deploying them from compose files, rolling them back and removing them.
+"""Stacks of the swarm: deploying them from compose files, rolling them back, stopping and removing them.
 
 The commands of `shoal` run as subprocesses, so that the web UI has the same checks as the command line.
 Without Compose, `docker stack deploy` reads a file, but never for a stack of `shoal deploy`.
@@ -28,7 +28,8 @@ from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavaila
 from api.rules import confirmedplan, revisiondiff
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
-from api.types.stacks import StackHistory
+from api.types.stacks import ONE_OFF_LABEL, StackHistory
+from api.types.swarm_views import ServiceView
 from api.types.volumelocations import LOCATION_LABEL
 from base.offload import Pool
 from daemon.ui import handchanges, stackfiles
@@ -200,18 +201,45 @@ class Stacks:
         if lock := (await self._fetch_history(name)).lock:
             raise Conflict(f"nothing was {undone}: {lock.holder} is deploying {name}. Try again afterwards{advice}")
 
-    async def remove(self, name: str, author: str, services: Sequence[str] | None = None) -> None:
-        """Its volumes stay. An absent stack is no error. `services`: those that the user has seen; nothing is removed
-        if the stack has others by now. Raises as `roll_back`."""
-        confirmed = None if services is None else confirmedplan.digest_plan(sorted(services))
+    async def plan_stop(self, name: str) -> Plan:
+        """Raises as `roll_back`."""
+        await self._refuse_during_deployment(name, "stopped")
+        services = [each for each in await self._list_services(name) if not each.stopped_at]
+        own = [each for each in services if ONE_OFF_LABEL not in each.spec["Labels"]]
+        return await self._plan_for_services(["stop", name], own)
+
+    async def stop(self, name: str, confirmed: str, author: str) -> list[str]:
+        """Returns the output. Raises as `roll_back`."""
+        await self._refuse_during_deployment(name, "stopped")
+        return await self._run_shoal(["stop", name, "--yes"], author=author, plan=confirmed)
+
+    async def start(self, name: str, author: str) -> list[str]:
+        """Returns the output. Raises as `roll_back`."""
+        await self._refuse_during_deployment(name, "started")
+        return await self._run_shoal(["start", name], author=author)
+
+    async def plan_removal(self, name: str) -> Plan:
+        """Raises as `roll_back`."""
         await self._refuse_during_deployment(name, "removed")
-        query = "filters=" + quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}"]}))
+        return await self._plan_for_services(["rm", name], await self._list_services(name))
+
+    async def _list_services(self, name: str) -> list[ServiceView]:
+        return await self._api.call("GET", "services", list[ServiceView], query=_filter_by_stack(name))
+
+    async def _plan_for_services(self, words: Sequence[str], services: Sequence[ServiceView]) -> Plan:
+        """For the commands whose confirmed plan is the names of their services. The dry run checks them too."""
+        digest = confirmedplan.digest_plan(sorted(service.spec["Name"] for service in services))
+        return Plan(lines=await self._run_shoal([*words, "--dry-run"], plan=digest), digest=digest)
+
+    async def remove(self, name: str, author: str, confirmed: str | None = None) -> None:
+        """Its volumes stay. An absent stack is no error. Raises as `roll_back`."""
+        await self._refuse_during_deployment(name, "removed")
         try:
             # The time limit is for a deployment that has begun just now.
             await self._run_shoal(["rm", name, "--timeout=1", "--yes"], author=author, plan=confirmed)
         except InvalidArgument:
             for kind in ("services", "secrets", "configs", "networks"):
-                if await self._api.call("GET", kind, list[object], query=query):
+                if await self._api.call("GET", kind, list[object], query=_filter_by_stack(name)):
                     raise
 
     async def _run_shoal(
@@ -241,6 +269,10 @@ class Stacks:
         finally:
             self._running -= 1
             cancelled.set()
+
+
+def _filter_by_stack(name: str) -> str:
+    return "filters=" + quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}"]}))
 
 
 def _fallback_warning(fallback: str) -> str:

@@ -41,15 +41,14 @@ class ReadStack(msgspec.Struct, tag="ReadStack"):
 
 
 class ChangeStack(msgspec.Struct, tag="ChangeStack"):
-    """`verb`: plan, deploy or remove. `with_digest`: the response to plan is a `Plan`, not only its lines.
-    `confirmed`: for deploy, `Plan.digest`. `services`: for remove, those that the user has seen."""
+    """`verb`: deploy, stop, start or remove; plan, plan-stop or plan-remove. `with_digest`: the response to plan is a
+    `Plan`, not only its lines. `confirmed`: `Plan.digest`."""
 
     name: str
     verb: str
     file: str
     with_digest: bool = False
     confirmed: str | None = None
-    services: list[str] | None = None
 
 
 class ReadRevision(msgspec.Struct, tag="ReadRevision"):

@@ -23,6 +23,20 @@ async function withoutSizes() {
   };
 }
 
+/** Only a manager knows the names, and only with a leader. */
+async function servicesByVolume({ ControlAvailable, NodeID }, volumes) {
+  const { Volumes = [] } = ControlAvailable && volumes.length ? await get("swarm/volumes").catch(() => ({})) : {};
+  return new Map(Volumes.filter((each) => each.NodeID === NodeID).map((each) => [each.Name, [...each.Slots, ...each.NamedBy]]));
+}
+
+/** A service without tasks has no container, but the engine counts it as a user. */
+function volumeUsers({ Name, UsageData }, services, containers) {
+  const users = containers.filter((container) => container.Mounts.some((mount) => mount.Name === Name));
+  const others = users.filter((container) => !services.length || !container.Labels?.["com.docker.swarm.task.id"]);
+  const names = [...services, ...(others.length ? [plural(others.length, "container")] : [])];
+  return !names.length && UsageData?.RefCount > 0 ? ["a service"] : names;
+}
+
 export function host({ model, readOnly, reader }) {
   const events = new Events(model);
   const [head, containers, images, volumes, networks] = Array.from({ length: 5 }, () => el("div"));
@@ -30,6 +44,8 @@ export function host({ model, readOnly, reader }) {
 
   async function load() {
     const [info, disk, nets] = await Promise.all([get("info"), reader ? withoutSizes() : get("system/df"), get("networks")]);
+    const services = await servicesByVolume(info.Swarm, disk.Volumes);
+    const usersOf = (volume) => volumeUsers(volume, services.get(volume.Name) ?? [], disk.Containers);
     known = { ...disk, Networks: nets };
     const running = disk.Containers.filter((each) => each.State === "running").length;
     const failed = disk.Containers.filter(hasFailed);
@@ -55,8 +71,8 @@ export function host({ model, readOnly, reader }) {
       gone(each.RepoTags?.[0] ?? each.Id.slice(7, 19), `images/${each.Id}`, !(each.Containers > 0), { values: { force: "true" } })]), { empty: "No images." }));
     fill(volumes, table("Volumes", ["Volume", "Driver", "Size", "Used by", ""], disk.Volumes.map((each) => [
       each.Name, each.Driver, reader ? "" : bytes(Math.max(0, each.UsageData?.Size ?? 0)),
-      each.UsageData?.RefCount > 0 ? plural(each.UsageData.RefCount, "container") : "nobody",
-      gone(each.Name, `volumes/${each.Name}`, !(each.UsageData?.RefCount > 0), { words: "Its data will be deleted." })]), { empty: "No volumes." }));
+      usersOf(each).join(", ") || "nobody",
+      gone(each.Name, `volumes/${each.Name}`, !usersOf(each).length, { words: `Its data (${bytes(Math.max(0, each.UsageData?.Size ?? 0))}) will be deleted. This cannot be undone.` })]), { empty: "No volumes." }));
     fill(networks, table("Networks", ["Network", "Driver", "Scope", "Subnet", ""], nets.map((each) => [
       each.Name, each.Driver, each.Scope, (each.IPAM?.Config ?? []).map((pool) => pool.Subnet).join(", "),
       gone(each.Name, `networks/${each.Id}`, ![...BUILT_IN, "docker_gwbridge"].includes(each.Name) && !each.Ingress)])));

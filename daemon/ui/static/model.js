@@ -100,7 +100,7 @@ export class Model {
     for (const service of message.Services ?? []) {
       this.services.set(service.ID, { Name: "", Image: "", Stack: "", Mode: "replicated", Replicas: 0, UpdateState: "",
         UpdateMessage: "", UpdateDone: 0, UpdateOf: 0, NanoCPUs: 0, MemoryBytes: 0, Ports: [], Urls: [], Priorities: {}, CanaryTasks: null,
-        Scheduled: false, RunState: "", RunCompleted: 0, ...service });
+        Scheduled: false, Stopped: false, RunState: "", RunCompleted: 0, ...service });
       this.touched.services.add(service.ID);
       this.touched.objects.add(service.ID);
       this.standings.delete(service.ID);
@@ -249,6 +249,10 @@ export class Model {
         if (task.reason) reasons.set(task.reason, (reasons.get(task.reason) ?? 0) + 1);
       }
     }
+    if (service.Stopped) {
+      const words = counts.running + counts.leaving ? "Stopping" : "Stopped";
+      return { counts, wanted: 0, short: 0, reason: "", since, over: true, words };
+    }
     if (service.Mode === "replicated") wanted = service.Replicas;
     const hasRuns = service.Scheduled || service.Mode.endsWith("-job");
     const over = ["completed", "failed"].includes(service.RunState) || (service.Scheduled && service.RunState === "none");
@@ -305,7 +309,8 @@ export class Model {
 export const nothing = () => ({ nodes: new Set(), services: new Set(), objects: new Set(), uses: new Set(), all: false });
 
 /** How far an update or a rollback is, in words and as a part of 1; null when there is none. */
-export function updateOf({ UpdateState: state, UpdateDone: done, UpdateOf: of, CanaryTasks: canary }) {
+export function updateOf({ UpdateState: state, UpdateDone: done, UpdateOf: of, CanaryTasks: canary, Stopped }) {
+  if (Stopped) return null;
   if (canary && !state.endsWith("paused")) return { words: "canary waiting for promotion", done, of, paused: false };
   const words = UPDATES[state];
   if (!words) return null;

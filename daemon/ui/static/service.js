@@ -168,13 +168,14 @@ function existing(context, id) {
     const row = model.services.get(id);
     if (!row) return;
     const { words, short, reason, over } = model.standing(row);
-    const [update, trouble, noted] = [updateOf(row), model.troubleOf(row), notes()];
-    const bad = row.RunState === "failed" || (trouble && trouble.Severity !== "warning");
+    const [update, trouble, noted] = [updateOf(row), model.troubleOf(row), row.Stopped ? [] : notes()];
+    const bad = (row.RunState === "failed" && !row.Stopped) || (trouble && trouble.Severity !== "warning");
     fill(head, path(row.Stack && [" / ", el("a", { href: stackLink(row.Stack) }, row.Stack)]), el("h1", null, row.Name),
-      el(`p.verdict.${bad ? "bad" : trouble || noted.length ? "warn" : short || update ? "busy" : "good"}`, { role: "status" },
+      el(`p.verdict.${bad ? "bad" : trouble || noted.length ? "warn" : short || update ? "busy" : row.Stopped ? "gone" : "good"}`, { role: "status" },
         el("b", null, words), trouble && el("span", null, over ? model.wrong.find((each) => each.ID === id).What : trouble.What)),
       trouble ? [trouble.Why && el("p.why", null, trouble.Why), trouble.Cure && el("p.cure", null, trouble.Cure)]
         : short > 0 && reason && !update && el("p.why", null, reason),
+      row.Stopped && el("p.quiet", null, "To start it, ", row.Stack && "use Start on the page of its stack, or ", "run ", el("code", null, `shoal start ${row.Name}`), "."),
       noted.map((text) => el("p.note", null, text)),
       update && el(`div.progress${update.paused ? ".bad" : ""}`, { role: "status" },
         el("b", null, update.words), update.of > 0 && meter(update.done / update.of),

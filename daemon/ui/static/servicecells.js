@@ -13,7 +13,7 @@ export function urlLink(model, service, url) {
 
 export function taskCount(model, service) {
   const { counts, wanted, short, over, words } = model.standing(service);
-  if (over) return el("span.state", null, mark({ completed: "done", failed: "failed" }[service.RunState] ?? "leaving"), words);
+  if (over) return el("span.state", null, mark((!service.Stopped && { completed: "done", failed: "failed" }[service.RunState]) || "leaving"), words);
   const others = ["starting", "waiting", "failed", "leaving"].filter((kind) => counts[kind])
     .map((kind) => el("span.count", { title: `${counts[kind]} ${kind}` }, mark(kind), counts[kind]));
   return [meter(wanted ? counts.running / wanted : 0, short ? "short" : ""), el("span", null, `${counts.running}/${wanted}`), others];

@@ -11,6 +11,7 @@ import { editor, settings } from "./stackeditor.js";
 import { stackLogs } from "./stacklogs.js";
 import { stackLink, stackState } from "./stackstate.js";
 import { stackStatus } from "./stackstatus.js";
+import { stopButtons } from "./stackstop.js";
 
 const HISTORY_MS = 3000;
 const TABS = { "": ["Overview", stackStatus], logs: ["Logs", stackLogs], deployments: ["Deployments", deployments], settings: ["Settings", settings] };
@@ -32,6 +33,7 @@ function existing(context, name, tab, detail) {
   const failure = el("span");
   const failed = el("div.note.row", { hidden: true }, failure, tab !== "logs" && el("a.button", { href: stackLink(name, "logs") }, "Read the logs"),
     !readOnly && tab !== "deployments" && back);
+  const stops = stopButtons(name);
   const explanation = el("div.failure");
   let history = { Revisions: [] };
   const poll = polled(errors, HISTORY_MS, async (signal) => {
@@ -46,6 +48,7 @@ function existing(context, name, tab, detail) {
   function draw() {
     const { services, troubles, tone, words, size } = stackState(model, name, history.Revisions.at(-1));
     fill(verdict, el(`p.verdict.${tone}`, null, el("b", null, words), " ", el("span", null, size)));
+    stops.show(services);
     fill(notes, history.Lock && el("p.note.busy", null, `${history.Lock.Holder} is deploying this stack.`));
     const last = history.Revisions.at(-1);
     const isSuspect = last && troubles.some((trouble) => trouble.revision === last.Number);
@@ -63,7 +66,7 @@ function existing(context, name, tab, detail) {
   return {
     title: `Stack ${name}`,
     element: el("div.detail.stackpage", null,
-      el("div", null, path(), el("h1", null, name), verdict, notes, failed, explanation, errors, result.element),
+      el("div", null, path(), el("div.row.title", null, el("h1", null, name), !readOnly && stops.element), verdict, notes, failed, explanation, errors, result.element),
       el("nav.tabs", { "aria-label": "Stack" }, tabs), view.element),
     update(touched) {
       draw();

@@ -27,18 +27,20 @@ export function stackState(model, name, revision = null, all = model.troubles())
   const standings = services.filter((service) => !isJob(service)).map((service) => model.standing(service)).filter((each) => !each.over);
   const running = standings.reduce((sum, each) => sum + each.counts.running, 0);
   const wanted = standings.reduce((sum, each) => sum + each.wanted, 0);
+  const stopped = services.filter((service) => service.Stopped).length;
   const count = (tone) => troubles.filter((trouble) => trouble.tone === tone).length;
   const [, tone, words] = [
     [count("bad"), "bad", plural(count("bad"), "problem")],
     [model.isOutdated(), "gone", "State unknown"],
     [!services.length, "gone", "No services"],
+    [stopped === services.length && !count("warn"), "gone", "Stopped"],
     [["failed", "interrupted"].includes(revision?.Result), "warn", "The last deployment did not complete"],
     [count("warn"), "warn", plural(count("warn"), "warning")],
-    [services.some((service) => service.RunState === "failed"), "warn", "A job has failed"],
+    [services.some((service) => service.RunState === "failed" && !service.Stopped), "warn", "A job has failed"],
     [count("busy") || revision?.Result === "running", "busy", "In progress"],
     [standings.length && !wanted, "gone", "Stopped"],
     [true, "good", "No problems"],
   ].find(([applies]) => applies);
-  const size = services.length ? `${plural(services.length, "service")}, ${running} of ${plural(wanted, "task")} running` : "";
+  const size = services.length ? `${plural(services.length, "service")}${stopped ? ` (${stopped} stopped)` : ""}, ${running} of ${plural(wanted, "task")} running` : "";
   return { services, troubles, tone, words, size };
 }

@@ -73,6 +73,7 @@ export function stackStatus(context, stack) {
     const taker = model.takerOf(service, url);
     if (!route || model.isOutdated()) return [address, UNKNOWN, UNKNOWN, link(service)];
     if (taker) return [address, [state("leaving", `served by ${taker.Name}`), why("Its route has a higher priority.")], "", link(service)];
+    if (service.Stopped) return [address, state("leaving", "stopped"), "", link(service)];
     const problem = model.wrong.find((each) => each.ID === service.ID && each.About === "http" && each.Severity !== "warning" && !each.Key.startsWith("certificate/"));
     const { certificate, kind, word, reason } = urlState(url, route, problem);
     const words = !certificate ? "no TLS" : { valid: "valid until", expired: "expired on" }[certificate.State];
@@ -83,7 +84,7 @@ export function stackStatus(context, stack) {
   function portRow(service, port) {
     const [address, { counts }] = [model.addressOf(service, port), model.standing(service)];
     return [address ? routeLink(address, address.slice("http://".length, -1)) : `Port ${port[0]}/${port[2]}`,
-      counts.running ? state("running", "published") : state("failed", "no task runs"), "", link(service)];
+      service.Stopped ? state("leaving", "stopped") : counts.running ? state("running", "published") : state("failed", "no task runs"), "", link(service)];
   }
 
   function serviceRow(service) {
@@ -102,7 +103,7 @@ export function stackStatus(context, stack) {
     return [link(service), schedule ? [el("code", null, schedule.Times), ` ${schedule.Zone || "UTC"}`] : service.Scheduled ? UNKNOWN : "none",
       run ? el("a", { href: `#/task/${run.task.ID}` }, timeOf(run.started)) : runs.has(service.ID) ? "none yet" : UNKNOWN,
       run ? [state(MARKS[run.result], run.result), why(run.task.Status.Err)] : "",
-      schedule ? [schedule.NextRun && timeOf(schedule.NextRun), why(schedule.Note)] : "", logLink(service)];
+      service.Stopped ? state("leaving", "stopped") : schedule ? [schedule.NextRun && timeOf(schedule.NextRun), why(schedule.Note)] : "", logLink(service)];
   }
 
   function draw() {

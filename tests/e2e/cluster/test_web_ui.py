@@ -158,3 +158,46 @@ async def test_a_manager_that_is_cut_off_calls_no_stack_healthy(swarm_lab: Lab, 
             swarm_lab.heal()
         await tab.until_text("No problems", DEADLINE_S)
     swarm_lab.docker("m1", "service", "rm", "cut_web")
+
+
+async def test_a_service_s_log_goes_on_after_a_restart_of_the_daemon(swarm_lab: Lab, browser: Browser) -> None:
+    script = "touch /in; echo before; tail -f /in"
+    flags = ("-q", "--name=talk", "--constraint=node.hostname==w2", "--stop-grace-period=1s")
+    swarm_lab.docker("m1", "service", "create", *flags, "busybox", "sh", "-c", script)
+    with serve_web_ui(swarm_lab.socket("m2")) as link:
+        tab = await browser.open(link)
+        await tab.click("table a", "talk")
+        await tab.until_in(".log", "before")
+        swarm_lab.stop("m2")
+        await tab.until_in(".logstate", "Connecting again")
+        await tab.until_in("#link", "The engine does not respond")
+        container = swarm_lab.docker("w2", "ps", "-q", "--filter=name=talk").strip()
+        swarm_lab.docker("w2", "exec", container, "sh", "-c", "echo after >>/in")
+        swarm_lab.start("m2")
+        await tab.until_in(".log", "after")
+        assert await tab.run("document.querySelector('.log').innerText.match(/before/g).length") == 1
+        assert not await tab.run("document.querySelector('.logstate').innerText")
+    swarm_lab.docker("m1", "service", "rm", "talk")
+
+
+async def test_a_move_is_offered_only_where_it_is_possible(swarm_lab: Lab, browser: Browser) -> None:
+    for name, constraint in (("free", "node.role==worker"), ("pinned", "node.hostname==w1")):
+        flags = ("-q", f"--name={name}", f"--constraint={constraint}", f"--mount=src={name},dst=/data")
+        flags += ("--label=shoal.volumes=move", "--stop-grace-period=1s")
+        swarm_lab.docker("m1", "service", "create", *flags, "busybox", "sleep", "1d")
+    swarm = Swarm(swarm_lab, "m1")
+    (source,) = (task["NodeID"] for task in swarm.running("free", 1))
+    with serve_web_ui(swarm_lab.socket("m1")) as link:
+        tab = await browser.open(link)
+        await tab.click("nav a", "Volumes")
+        await tab.until_in("main", "pinned.1")
+        await tab.click("button", "Move…")
+        await tab.until_in("dialog", "Move free.1")
+        assert await tab.run("[...document.querySelectorAll('td button')].map((each) => each.ariaLabel)") == [
+            "Move… free.1"
+        ]
+        (target,) = await tab.run("[...document.querySelectorAll('dialog option')].map((each) => each.value)")
+        assert {source, target} == {node_of(swarm, "w1"), node_of(swarm, "w2")}
+        await tab.click("dialog button", "Move")
+        swarm.until(lambda: [task["NodeID"] for task in swarm.tasks("free", "running")] == [target], "free", "the move")
+    swarm_lab.docker("m1", "service", "rm", "free", "pinned")

@@ -150,3 +150,39 @@ async def test_a_rollback_after_a_change_by_hand_undoes_only_that_change(api):
         await tab.click("dialog button", "Roll back")
         await tab.until_in(".outcome", "hand is back at revision 2")
         assert_second_release()
+
+
+@pytest.mark.usefixtures("compose")
+async def test_a_stack_is_stopped_and_started_with_the_keyboard(api):
+    def count_containers():
+        return sum(each["Names"][0].startswith("/nap_") for each in api.ok("GET", "/containers/json"))
+
+    async with open_web_ui(api) as tab:
+        await deploy_new(tab, "nap", file_of(["db", "web"], ports=["80"]))
+        await tab.tab_to("Stop…")
+        await tab.press("Enter")
+        await tab.until_in("dialog", "stop nap_db: 1 running task ends")
+        await tab.press("Escape")
+        await tab.until("document.activeElement.innerText === 'Stop…'")
+        assert count_containers() == 2
+        await tab.press("Enter")
+        await tab.until_in("dialog", "stop nap_web")
+        await tab.tab_to("Stop")
+        await tab.press("Enter")
+        await tab.until_in(".outcome", "Stopped.")
+        await tab.until_in(".verdict.gone", "Stopped")
+        await tab.until_in("section[aria-label=Addresses]", "stopped", without="no task runs")
+        assert count_containers() == 0
+        await tab.go(f"service/{api.ok('GET', '/services/nap_db')['ID']}")
+        await tab.until_in(".verdict.gone", "Stopped")
+        await tab.go("")
+        await tab.until_in(".stacks li.gone[data-key=nap]", "Stopped")
+        assert "nap_" not in await tab.run("document.querySelector('.health').innerText")
+
+        await tab.go("stack/nap")
+        await tab.until_text("2 stopped")
+        await tab.tab_to("Start")
+        await tab.press("Enter")
+        await tab.until_in(".outcome", "Started.")
+        await tab.until_in(".verdict.good", "2 of 2 tasks running")
+        assert count_containers() == 2

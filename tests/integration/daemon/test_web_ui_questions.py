@@ -26,9 +26,7 @@ async def cancel_by_keyboard(tab, *texts):
         await tab.until_in("dialog", text)
     assert await tab.run("document.activeElement.innerText") == "Cancel"
     await tab.press("Escape")
-    await tab.until(
-        "!document.querySelector('dialog') && document.activeElement.matches('main :is(button, input, select)')"
-    )
+    await tab.until("!document.querySelector('dialog') && document.activeElement.matches('main button, main input')")
 
 
 async def test_nothing_stops_a_service_without_a_question(api):

@@ -210,11 +210,14 @@ async def test_only_the_confirmed_plan_is_carried_out(api: Api, stacks: Stacks) 
     with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
         await stacks.deploy("blog", third, "ann", deployment.digest)
 
+    stop, removal = await stacks.plan_stop("blog"), await stacks.plan_removal("blog")
     api.ok("POST", "/services/create", added | {"TaskTemplate": task})
     with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
-        await stacks.remove("blog", "ann", ["blog_web"])
+        await stacks.stop("blog", stop.digest, "ann")
+    with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
+        await stacks.remove("blog", "ann", removal.digest)
     assert variables() == ["RELEASE=fixed"]
-    await stacks.remove("blog", "ann", ["blog_web", "blog_added"])
+    await stacks.remove("blog", "ann", (await stacks.plan_removal("blog")).digest)
     assert "blog_web" not in [service["Spec"]["Name"] for service in api.ok("GET", "/services")]
     await stacks.remove("blog", "ann")  # an absent stack is no error
 

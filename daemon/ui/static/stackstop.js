@@ -1,0 +1,27 @@
+// The buttons that stop and start a stack.
+
+import { changeStack } from "./api.js";
+import { el } from "./dom.js";
+import { doing } from "./forms.js";
+import { carryOut, planned } from "./operations.js";
+
+function stop(stack) {
+  return planned(stack, {
+    title: `Stop ${stack}`, verb: "Stop", note: "Its data, its counts and its history stay.", words: ["Stopping…", "Stopped.", "The stop did not succeed."],
+    plan: () => changeStack(stack, "plan-stop"), run: (digest) => changeStack(stack, "stop", { Confirmed: digest }),
+  });
+}
+
+const start = (stack) => carryOut(stack, ["Starting…", "Started.", "The start did not succeed."], () => changeStack(stack, "start"));
+
+export function stopButtons(stack) {
+  const stopping = el("button", { type: "button", hidden: true, click: () => doing(stopping, () => stop(stack)) }, "Stop…");
+  const starting = el("button.primary", { type: "button", hidden: true, click: () => doing(starting, () => start(stack)) }, "Start");
+  return {
+    element: el("span.buttons", null, starting, stopping),
+    show(services) {
+      stopping.hidden = services.every((service) => service.Stopped);
+      starting.hidden = !services.some((service) => service.Stopped);
+    },
+  };
+}
