@@ -10,7 +10,12 @@ import importlib
 import cli.main
 from base import privileges
 
-COMMANDS = ("cli.swarm.deploy.command", "cli.swarm.deploy.rollback", "cli.swarm.stacks.remove")
+COMMANDS = (
+    "cli.swarm.deploy.command",
+    "cli.swarm.deploy.rollback",
+    "cli.swarm.stacks.remove",
+    "cli.swarm.stacks.suspension",
+)
 MODULES = (*COMMANDS, "encodings.idna", "gzip", "locale", "pwd", "shutil", "_strptime")
 
 

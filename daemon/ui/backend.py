@@ -161,11 +161,11 @@ class UiBackend:
     async def _change_stack(self, what: wire.ChangeStack, user: str) -> list[str]:
         """Returns the command's output."""
         if what.verb == "stop":
-            return await self._stacks.stop(what.name, what.confirmed or "", user)
+            return await self._stacks.stop(what.name, user, what.services or [])
         if what.verb == "start":
             return await self._stacks.start(what.name, user)
         if what.verb == "remove":
-            await self._stacks.remove(what.name, user, what.confirmed)
+            await self._stacks.remove(what.name, user, what.services)
             return []
         return await self._stacks.deploy(what.name, StackFile(file=what.file), user, what.confirmed)
 

@@ -55,6 +55,7 @@ class StackBody(Api):
     file: str = ""
     with_digest: bool = False
     confirmed: str | None = None
+    services: list[str] | None = None
 
 
 class RollbackBody(Api):
@@ -109,9 +110,8 @@ class UiServer:
             Route("GET", "/feed", self._serve_feed),
             Route("GET", "/terminal/{kind:containers|tasks}/{id}", self._serve_terminal),
             Route("GET", "/stacks/{name}", self._stack_file),
-            Route(
-                "POST", "/stacks/{name}/{verb:plan|deploy|plan-stop|stop|start|plan-remove|remove}", self._serve_stack
-            ),
+            Route("POST", "/stacks/{name}/{verb:plan|deploy|remove}", self._serve_stack),
+            Route("POST", "/stacks/{name}/{verb:plan-stop|plan-remove|stop|start}", self._serve_stack),
             Route("GET", "/stacks/{name}/revisions/{number}", self._serve_revision),
             Route("POST", "/stacks/{name}/rollback", self._roll_back),
             Route("GET", "/nodes/{id}/drain-plan", self._plan_drain),
@@ -166,7 +166,7 @@ class UiServer:
         _check_header(request)
         wanted = await read_json(request, StackBody)
         name, verb = request.match_info["name"], request.match_info["verb"]
-        what = wire.ChangeStack(name, verb, wanted.file, wanted.with_digest, wanted.confirmed)
+        what = wire.ChangeStack(name, verb, wanted.file, wanted.with_digest, wanted.confirmed, wanted.services)
         return await self._relay_response(request, what)
 
     async def _serve_revision(self, request: web.Request) -> web.StreamResponse:

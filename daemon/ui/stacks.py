@@ -36,6 +36,7 @@ from daemon.ui import handchanges, stackfiles
 
 COMMANDS_MAX = 8
 """Plans, deployments, rollbacks and removals that run at the same time."""
+DOCKER_ATTEMPTS = 5
 DEPLOY = ("deploy", f"--file={FILE}", "--prune", "--no-build", "--no-project-mounts")
 """The web UI builds no images, and the project's directory is a temporary one."""
 WITHOUT_COMPOSE = "Docker Compose 2 is not installed for all users of this host"
@@ -62,6 +63,14 @@ class Plan(Api):
     lines: list[str]
     digest: str
     """For the request that carries it out."""
+
+
+class ServicesPlan(Api):
+    """What a stop or a removal would do."""
+
+    lines: list[str]
+    services: list[str]
+    """For the request that carries it out. Nothing happens if the stack has others by then."""
 
 
 class Stacks:
@@ -154,8 +163,7 @@ class Stacks:
         output = []
         try:
             if is_fallback:
-                words = ["deploy", "--prune", "-c", "-", name]
-                await self._run_in_thread(partial(run_docker_stack, self._socket, words, wanted.file, self._user))
+                await self._run_in_thread(partial(self._deploy_with_docker, name, wanted.file))
             else:
                 output = await self._run_shoal([*DEPLOY, name], wanted.file, author, confirmed)
         except ShoalError:
@@ -169,6 +177,18 @@ class Stacks:
                 f"the stack is deployed, but its compose file could not be stored: {error.message}"
             ) from error
         return output
+
+    def _deploy_with_docker(self, name: str, text: str, cancelled: threading.Event) -> None:
+        """The docker CLI reads all versions first, and gives up if one has risen since. That of a service rises with
+        each step of an update that is still under way. Deploying the same file again does no harm."""
+        for left in reversed(range(DOCKER_ATTEMPTS)):
+            try:
+                run_docker_stack(self._socket, ["deploy", "--prune", "-c", "-", name], text, self._user, cancelled)
+            except InvalidArgument as error:
+                if not left or "update out of sequence" not in error.message:
+                    raise
+            else:
+                return
 
     async def _require_plan(self, name: str, text: str, confirmed: str | None) -> None:
         """docker stack deploy takes no lock, so this is the latest possible check. Raises Conflict."""
@@ -201,24 +221,24 @@ class Stacks:
         if lock := (await self._fetch_history(name)).lock:
             raise Conflict(f"nothing was {undone}: {lock.holder} is deploying {name}. Try again afterwards{advice}")
 
-    async def plan_stop(self, name: str) -> Plan:
+    async def plan_stop(self, name: str) -> ServicesPlan:
         """Raises as `roll_back`."""
         await self._refuse_during_deployment(name, "stopped")
         services = [each for each in await self._list_services(name) if not each.stopped_at]
         own = [each for each in services if ONE_OFF_LABEL not in each.spec["Labels"]]
         return await self._plan_for_services(["stop", name], own)
 
-    async def stop(self, name: str, confirmed: str, author: str) -> list[str]:
+    async def stop(self, name: str, author: str, services: Sequence[str]) -> list[str]:
         """Returns the output. Raises as `roll_back`."""
         await self._refuse_during_deployment(name, "stopped")
-        return await self._run_shoal(["stop", name, "--yes"], author=author, plan=confirmed)
+        return await self._run_shoal(["stop", name, "--yes"], author=author, plan=_digest_of(services))
 
     async def start(self, name: str, author: str) -> list[str]:
         """Returns the output. Raises as `roll_back`."""
         await self._refuse_during_deployment(name, "started")
         return await self._run_shoal(["start", name], author=author)
 
-    async def plan_removal(self, name: str) -> Plan:
+    async def plan_removal(self, name: str) -> ServicesPlan:
         """Raises as `roll_back`."""
         await self._refuse_during_deployment(name, "removed")
         return await self._plan_for_services(["rm", name], await self._list_services(name))
@@ -226,13 +246,14 @@ class Stacks:
     async def _list_services(self, name: str) -> list[ServiceView]:
         return await self._api.call("GET", "services", list[ServiceView], query=_filter_by_stack(name))
 
-    async def _plan_for_services(self, words: Sequence[str], services: Sequence[ServiceView]) -> Plan:
+    async def _plan_for_services(self, words: Sequence[str], services: Sequence[ServiceView]) -> ServicesPlan:
         """For the commands whose confirmed plan is the names of their services. The dry run checks them too."""
-        digest = confirmedplan.digest_plan(sorted(service.spec["Name"] for service in services))
-        return Plan(lines=await self._run_shoal([*words, "--dry-run"], plan=digest), digest=digest)
+        names = [service.spec["Name"] for service in services]
+        return ServicesPlan(lines=await self._run_shoal([*words, "--dry-run"], plan=_digest_of(names)), services=names)
 
-    async def remove(self, name: str, author: str, confirmed: str | None = None) -> None:
+    async def remove(self, name: str, author: str, services: Sequence[str] | None = None) -> None:
         """Its volumes stay. An absent stack is no error. Raises as `roll_back`."""
+        confirmed = None if services is None else _digest_of(services)
         await self._refuse_during_deployment(name, "removed")
         try:
             # The time limit is for a deployment that has begun just now.
@@ -269,6 +290,10 @@ class Stacks:
         finally:
             self._running -= 1
             cancelled.set()
+
+
+def _digest_of(services: Sequence[str]) -> str:
+    return confirmedplan.digest_plan(sorted(services))
 
 
 def _filter_by_stack(name: str) -> str:

@@ -42,13 +42,15 @@ class ReadStack(msgspec.Struct, tag="ReadStack"):
 
 class ChangeStack(msgspec.Struct, tag="ChangeStack"):
     """`verb`: deploy, stop, start or remove; plan, plan-stop or plan-remove. `with_digest`: the response to plan is a
-    `Plan`, not only its lines. `confirmed`: `Plan.digest`."""
+    `Plan`, not only its lines. `confirmed`: for deploy, `Plan.digest`. `services`: for stop and remove,
+    `ServicesPlan.services`."""
 
     name: str
     verb: str
     file: str
     with_digest: bool = False
     confirmed: str | None = None
+    services: list[str] | None = None
 
 
 class ReadRevision(msgspec.Struct, tag="ReadRevision"):

@@ -19,7 +19,7 @@ export function rollBack(stack, revision = 0) {
     title: `Roll back ${stack}`, verb: "Roll back", note: "No job runs, and no data changes.", needsChanges: true,
     words: ["Rolling back…", "Rolled back.", "The rollback did not succeed."],
     plan: () => changeStack(stack, "rollback", { Revision: revision }),
-    run: (digest) => changeStack(stack, "rollback", { Revision: revision, Confirmed: digest }),
+    run: ({ Digest }) => changeStack(stack, "rollback", { Revision: revision, Confirmed: Digest }),
   });
 }
 

@@ -31,7 +31,7 @@ export async function carryOut(stack, [running, done, failed], run) {
   }
 }
 
-/** Show the lines of `plan()`, and after the user's consent call `run()` with their digest. Returns whether that has succeeded.
+/** Show the lines of `plan()`, and after the user's consent call `run()` with that plan. Returns whether that has succeeded.
  * `needsChanges`: there is nothing to confirm if the plan is empty. `words`: for `carryOut`. */
 export async function planned(stack, { title, verb, note, plan, run, needsChanges = false, words }) {
   const page = location.hash;
@@ -45,7 +45,7 @@ export async function planned(stack, { title, verb, note, plan, run, needsChange
   }
   dismiss(stack);
   if (location.hash !== page || !await sure(title, [printed(lines), note && el("p", null, note)], verb)) return false;
-  return carryOut(stack, words, () => run(made.Digest));
+  return carryOut(stack, words, () => run(made));
 }
 
 /** The state or the output of the last command. `stack`: a name, or a function that returns it. */

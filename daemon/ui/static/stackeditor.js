@@ -76,11 +76,11 @@ export function editor({ model, readOnly }, known) {
 
   async function deploy() {
     const [stack, body] = [name.value, { File: file.value }];
-    async function run(digest) {
+    async function run({ Digest }) {
       // The page of a new stack appears before its deployment ends, and has to have the file too.
       if (!known && !draftOf(stack)) keepDraft(stack, { name: stack, text: body.File });
       try {
-        return await changeStack(stack, "deploy", { ...body, Confirmed: digest });
+        return await changeStack(stack, "deploy", { ...body, Confirmed: Digest });
       } finally {
         const found = await readStored(stack).catch(() => null); // the draft stays
         if (known && found) stored = found;

@@ -14,7 +14,7 @@ export function removal({ model }, stack) {
     const page = location.hash;
     const succeeded = await planned(stack, { title: `Remove ${stack}`, verb: "Remove", note: [data, ...Warnings].join(" "),
       words: ["Removing…", "Removed.", "The removal did not succeed."],
-      plan: () => changeStack(stack, "plan-remove"), run: (digest) => changeStack(stack, "remove", { Confirmed: digest }) });
+      plan: () => changeStack(stack, "plan-remove"), run: ({ Services }) => changeStack(stack, "remove", { Services }) });
     if (succeeded) dismiss(stack); // a later stack may have this name
     if (succeeded && location.hash === page) location.hash = "#/";
     return succeeded;

@@ -8,7 +8,7 @@ import { carryOut, planned } from "./operations.js";
 function stop(stack) {
   return planned(stack, {
     title: `Stop ${stack}`, verb: "Stop", note: "Its data, its counts and its history stay.", words: ["Stopping…", "Stopped.", "The stop did not succeed."],
-    plan: () => changeStack(stack, "plan-stop"), run: (digest) => changeStack(stack, "stop", { Confirmed: digest }),
+    plan: () => changeStack(stack, "plan-stop"), run: ({ Services }) => changeStack(stack, "stop", { Services }),
   });
 }
 

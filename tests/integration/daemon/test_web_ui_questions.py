@@ -35,6 +35,7 @@ async def test_nothing_stops_a_service_without_a_question(api):
     async with open_web_ui(api) as tab:
         await tab.go(f"service/{service}")
         await tab.until_text("1 of 1 tasks running")
+        await tab.until("document.querySelector('input[type=number]').value === '1'")
         before = api.ok("GET", "/services/web")["Spec"]
         for field, text, expected in [
             ("Tasks", "0", ["Scale web", "web will be down", "port 8099/tcp"]),
@@ -61,6 +62,7 @@ async def test_nothing_stops_a_service_without_a_question(api):
 
         await tab.go(f"service/{service}")
         await tab.until_text("1 of 1 tasks running")
+        await tab.until("document.querySelector('input[type=number]').value === '1'")
         await tab.fill("input[type=number]", "0")
         await tab.press("Enter")
         await tab.until_in("dialog", "web will be down")

@@ -213,11 +213,11 @@ async def test_only_the_confirmed_plan_is_carried_out(api: Api, stacks: Stacks) 
     stop, removal = await stacks.plan_stop("blog"), await stacks.plan_removal("blog")
     api.ok("POST", "/services/create", added | {"TaskTemplate": task})
     with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
-        await stacks.stop("blog", stop.digest, "ann")
+        await stacks.stop("blog", "ann", stop.services)
     with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
-        await stacks.remove("blog", "ann", removal.digest)
+        await stacks.remove("blog", "ann", removal.services)
     assert variables() == ["RELEASE=fixed"]
-    await stacks.remove("blog", "ann", (await stacks.plan_removal("blog")).digest)
+    await stacks.remove("blog", "ann", (await stacks.plan_removal("blog")).services)
     assert "blog_web" not in [service["Spec"]["Name"] for service in api.ok("GET", "/services")]
     await stacks.remove("blog", "ann")  # an absent stack is no error
 
