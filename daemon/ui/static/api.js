@@ -9,7 +9,8 @@ export const overdue = { requests: new Set(), changed() {} };
 /** Whether the manager has refused a read because it gets no answer from a leader, and what to call when that changes. */
 export const leader = { isSilent: false, changed() {} };
 
-export const lacksLeader = (error) => error.status === 503 && /The swarm does not have a leader|cannot serve the swarm's state/.test(error.message);
+export const lacksLeader = (error) =>
+  error.status === 503 && /The swarm does not have a leader|cannot serve the swarm's state/.test(error.message);
 
 function noteLeader(isSilent) {
   if (leader.isSilent === isSilent) return;
@@ -32,10 +33,12 @@ export class Refused extends Error {
 
 async function answered(path, options = {}) {
   let answer;
-  const timer = options.method ? 0 : setTimeout(() => {
-    overdue.requests.add(timer);
-    overdue.changed();
-  }, OVERDUE_MS);
+  const timer = options.method
+    ? 0
+    : setTimeout(() => {
+        overdue.requests.add(timer);
+        overdue.changed();
+      }, OVERDUE_MS);
   try {
     answer = await fetch(path, { ...options, headers: { ...HEADERS, ...options.headers } });
   } catch (error) {
@@ -49,7 +52,9 @@ async function answered(path, options = {}) {
   let message = answer.statusText;
   try {
     message = (await answer.json()).message;
-  } catch { /* the status has to do */ }
+  } catch {
+    /* the status has to do */
+  }
   const refusal = new Refused(answer.status, message);
   if (lacksLeader(refusal)) noteLeader(true);
   throw refusal;
@@ -64,8 +69,11 @@ export const get = async (path, values, signal) => (await answered(`/api/${path}
 
 export async function change(path, values, body) {
   const headers = body === undefined ? {} : { "Content-Type": "application/json" };
-  const answer = await answered(`/api/${path}${query(values)}`,
-    { method: "POST", headers, body: body === undefined ? undefined : JSON.stringify(body) });
+  const answer = await answered(`/api/${path}${query(values)}`, {
+    method: "POST",
+    headers,
+    body: body === undefined ? undefined : JSON.stringify(body),
+  });
   const text = await answer.text();
   return text.trim() ? JSON.parse(text) : null;
 }
@@ -74,7 +82,9 @@ export const remove = (path, values) => answered(`/api/${path}${query(values)}`,
 
 /** Fetch an image. The daemon tells a failure in the last line of its answer. */
 export async function pull(name) {
-  const lines = (await (await answered(`/api/images/create${query({ fromImage: name })}`, { method: "POST" })).text()).trim().split("\n");
+  const lines = (await (await answered(`/api/images/create${query({ fromImage: name })}`, { method: "POST" })).text())
+    .trim()
+    .split("\n");
   const { error } = JSON.parse(lines.at(-1) || "{}");
   if (error) throw new Refused(0, error);
 }
@@ -82,13 +92,19 @@ export async function pull(name) {
 /** The compose file of a stack, and what can be done with a stack: `plan`, `deploy`, `rollback`, `remove`. */
 export const stackFile = async (name) => (await answered(`/stacks/${encodeURIComponent(name)}`)).json();
 
-export const revisionChanges = async (name, number) => (await answered(`/stacks/${encodeURIComponent(name)}/revisions/${number}`)).json();
+export const revisionChanges = async (name, number) =>
+  (await answered(`/stacks/${encodeURIComponent(name)}/revisions/${number}`)).json();
 
 export const drainPlan = async (id) => (await answered(`/nodes/${id}/drain-plan`)).json();
 
 export async function changeStack(name, verb, body = {}) {
-  const text = await (await answered(`/stacks/${encodeURIComponent(name)}/${verb}`,
-    { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) })).text();
+  const text = await (
+    await answered(`/stacks/${encodeURIComponent(name)}/${verb}`, {
+      method: "POST",
+      headers: { "Content-Type": "application/json" },
+      body: JSON.stringify(body),
+    })
+  ).text();
   return text.trim() ? JSON.parse(text) : null;
 }
 
@@ -117,7 +133,10 @@ export async function* objects(path, values, signal) {
     }
     const whole = rest.join("") + text.slice(0, end);
     rest = [text.slice(end + 1)];
-    yield whole.split("\n").filter((line) => line.trim()).map((line) => JSON.parse(line));
+    yield whole
+      .split("\n")
+      .filter((line) => line.trim())
+      .map((line) => JSON.parse(line));
   }
 }
 
@@ -134,8 +153,11 @@ async function insisted(path, options) {
 }
 
 export async function openSession(key) {
-  await insisted("/session", { method: "POST", headers: { "Content-Type": "application/json" },
-    body: JSON.stringify({ Key: key }) });
+  await insisted("/session", {
+    method: "POST",
+    headers: { "Content-Type": "application/json" },
+    body: JSON.stringify({ Key: key }),
+  });
 }
 
 export const session = async () => (await insisted("/session")).json();

@@ -1,6 +1,6 @@
 // A new service, or a new container of this host, by the settings that matter to most.
 
-import { Refused, change, get, pull } from "./api.js";
+import { change, get, pull, Refused } from "./api.js";
 import { el, fill, section } from "./dom.js";
 import { doing } from "./forms.js";
 import { spot } from "./polling.js";
@@ -37,19 +37,53 @@ export function create(_, kind) {
     location.hash = `#/container/${Id}`;
   }
 
-  fill(head, el("p.path", null, ofSwarm ? el("a", { href: "#/" }, "Swarm") : el("a", { href: "#/host" }, "Host"), ` / New ${kind}`),
-    el("h1", null, `A new ${kind}`));
+  fill(
+    head,
+    el(
+      "p.path",
+      null,
+      ofSwarm ? el("a", { href: "#/" }, "Swarm") : el("a", { href: "#/host" }, "Host"),
+      ` / New ${kind}`,
+    ),
+    el("h1", null, `A new ${kind}`),
+  );
   spot(head, async () => {
-    const wanted = ofSwarm ? (each) => each.Scope === "swarm" && !each.Ingress : (each) => each.Scope === "local" && each.Name !== "bridge";
-    network.append(...(await get("networks")).filter(wanted).map((each) => el("option", { value: each.Name }, each.Name)));
+    const wanted = ofSwarm
+      ? (each) => each.Scope === "swarm" && !each.Ingress
+      : (each) => each.Scope === "local" && each.Name !== "bridge";
+    network.append(
+      ...(await get("networks")).filter(wanted).map((each) => el("option", { value: each.Name }, each.Name)),
+    );
   });
-  return { title: `New ${kind}`, close() {}, update() {}, element: el("div.detail", null, head, section("Settings", el("form.create", {
-    submit: (event) => {
-      event.preventDefault();
-      doing(button, make);
-    },
-  }, row("name", "Name", line({ required: ofSwarm })), row("image", "Image", line({ required: true, placeholder: "nginx:alpine" })),
-  row("command", "Command (optional)", line()), ofSwarm && row("replicas", "Tasks", el("input", { type: "number", min: 0, value: 1, required: true })),
-  row("published", "Ports", line({ placeholder: "8080:80, 53:53/udp" })), row("network", "Network", network),
-  row("environment", "Environment", area("NAME=value")), row("volumes", "Volumes and directories", area("data:/var/lib/data")), button))) };
+  return {
+    title: `New ${kind}`,
+    close() {},
+    update() {},
+    element: el(
+      "div.detail",
+      null,
+      head,
+      section(
+        "Settings",
+        el(
+          "form.create",
+          {
+            submit: (event) => {
+              event.preventDefault();
+              doing(button, make);
+            },
+          },
+          row("name", "Name", line({ required: ofSwarm })),
+          row("image", "Image", line({ required: true, placeholder: "nginx:alpine" })),
+          row("command", "Command (optional)", line()),
+          ofSwarm && row("replicas", "Tasks", el("input", { type: "number", min: 0, value: 1, required: true })),
+          row("published", "Ports", line({ placeholder: "8080:80, 53:53/udp" })),
+          row("network", "Network", network),
+          row("environment", "Environment", area("NAME=value")),
+          row("volumes", "Volumes and directories", area("data:/var/lib/data")),
+          button,
+        ),
+      ),
+    ),
+  };
 }

@@ -29,7 +29,9 @@ export function fill(element, ...children) {
 }
 
 function become(old, next) {
-  const keyed = new Map([...old.children].filter((child) => child.dataset.key).map((child) => [child.dataset.key, child]));
+  const keyed = new Map(
+    [...old.children].filter((child) => child.dataset.key).map((child) => [child.dataset.key, child]),
+  );
   let at = old.firstChild;
   for (const child of [...next.childNodes]) {
     const same = child.dataset?.key ? keyed.get(child.dataset.key) : at?.dataset?.key ? null : at;
@@ -57,7 +59,8 @@ function dress(old, next) {
   for (const { name } of [...old.attributes]) if (!next.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of next.attributes) {
     if (old.getAttribute(name) === value) continue;
-    if (name === "style") old.style.cssText = value; // as an attribute, the page's policy forbids it
+    if (name === "style")
+      old.style.cssText = value; // as an attribute, the page's policy forbids it
     else old.setAttribute(name, value);
   }
 }
@@ -69,12 +72,39 @@ export function say(text) {
 
 export function table(caption, heads, rows, { empty = "None." } = {}) {
   if (!rows.length) return el("p.quiet", null, empty);
-  return el("div.scroll", { tabindex: 0, role: "region", "aria-label": caption },
-    el(heads.length > 3 ? "table.wide" : "table", null,
+  return el(
+    "div.scroll",
+    { tabindex: 0, role: "region", "aria-label": caption },
+    el(
+      heads.length > 3 ? "table.wide" : "table",
+      null,
       el("caption.hidden", null, caption),
-      el("thead", null, el("tr", null, heads.map((head) => el("th", { scope: "col" }, head)))),
-      el("tbody", null, rows.map((cells) => el("tr", { "data-key": cells[0].getAttribute?.("href") }, cells.map((cell, at) =>
-        cell instanceof HTMLTableCellElement ? cell : el("td", { "data-label": heads[at] }, cell === "" ? null : cell)))))));
+      el(
+        "thead",
+        null,
+        el(
+          "tr",
+          null,
+          heads.map((head) => el("th", { scope: "col" }, head)),
+        ),
+      ),
+      el(
+        "tbody",
+        null,
+        rows.map((cells) =>
+          el(
+            "tr",
+            { "data-key": cells[0].getAttribute?.("href") },
+            cells.map((cell, at) =>
+              cell instanceof HTMLTableCellElement
+                ? cell
+                : el("td", { "data-label": heads[at] }, cell === "" ? null : cell),
+            ),
+          ),
+        ),
+      ),
+    ),
+  );
 }
 
 /** How much of something there is; `part` of 1. */
@@ -90,7 +120,11 @@ export function section(title, ...children) {
 
 /** A list of names with what they are. */
 export function facts(pairs) {
-  return el("dl.facts", null, pairs.filter(([, value]) => value != null && value !== "").map(([name, value]) =>
-    el("div", null, el("dt", null, name), el("dd", null, value))));
+  return el(
+    "dl.facts",
+    null,
+    pairs
+      .filter(([, value]) => value != null && value !== "")
+      .map(([name, value]) => el("div", null, el("dt", null, name), el("dd", null, value))),
+  );
 }
-

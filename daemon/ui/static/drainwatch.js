@@ -9,7 +9,8 @@ const REFRESH_MS = 3000;
 /** `changed`: is called with each response. */
 export function drainWatch(model, changed) {
   let reports = [];
-  const drained = () => [...model.nodes.values()].filter((node) => node.Availability === "drain").map((node) => node.Name);
+  const drained = () =>
+    [...model.nodes.values()].filter((node) => node.Availability === "drain").map((node) => node.Name);
   const poll = polled(el("div"), REFRESH_MS, async (signal) => {
     reports = drained().length ? await get("swarm/status", {}, signal) : [];
     changed();

@@ -34,6 +34,10 @@ export class Events {
 
 function line({ tone, text, href, time }) {
   const date = new Date(time * 1000);
-  return el(tone ? `li.${tone}` : "li", null, el("time", { datetime: date.toISOString() }, dateTime(time)),
-    href ? el("a", { href }, text) : el("span", null, text));
+  return el(
+    tone ? `li.${tone}` : "li",
+    null,
+    el("time", { datetime: date.toISOString() }, dateTime(time)),
+    href ? el("a", { href }, text) : el("span", null, text),
+  );
 }

@@ -10,8 +10,17 @@ export function bytes(count) {
 /** A span of nanoseconds, as people type it: 1m30s. */
 export function duration(span) {
   const whole = Math.floor(span / 1e9);
-  const parts = [[Math.floor(whole / 3600), "h"], [Math.floor(whole / 60) % 60, "m"], [(whole % 60) + (span % 1e9) / 1e9, "s"]];
-  return parts.filter(([count]) => count).map(([count, unit]) => `${+count.toFixed(3)}${unit}`).join("") || "0s";
+  const parts = [
+    [Math.floor(whole / 3600), "h"],
+    [Math.floor(whole / 60) % 60, "m"],
+    [(whole % 60) + (span % 1e9) / 1e9, "s"],
+  ];
+  return (
+    parts
+      .filter(([count]) => count)
+      .map(([count, unit]) => `${+count.toFixed(3)}${unit}`)
+      .join("") || "0s"
+  );
 }
 
 /** As `ago`, in a sentence. */
@@ -19,7 +28,12 @@ export const before = (seconds) => (ago(seconds) === "now" ? "just now" : `${ago
 
 export function ago(seconds, now = Date.now() / 1000) {
   const passed = Math.max(0, Math.round(now - seconds));
-  for (const [size, name] of [[31557600, "y"], [86400, "d"], [3600, "h"], [60, "min"]]) {
+  for (const [size, name] of [
+    [31557600, "y"],
+    [86400, "d"],
+    [3600, "h"],
+    [60, "min"],
+  ]) {
     if (passed >= size) return `${Math.floor(passed / size)} ${name}`;
   }
   return passed < 10 ? "now" : `${passed} s`;

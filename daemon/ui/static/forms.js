@@ -7,7 +7,12 @@ let told = null;
 /** Words that stay until they are read, or something else happens. */
 export function tell(text, tone = "bad") {
   told?.remove();
-  told = el(`p.told.${tone}`, { role: "alert" }, text, el("button", { type: "button", "aria-label": "Close", click: () => told.remove() }, "×"));
+  told = el(
+    `p.told.${tone}`,
+    { role: "alert" },
+    text,
+    el("button", { type: "button", "aria-label": "Close", click: () => told.remove() }, "×"),
+  );
   document.body.append(told);
 }
 
@@ -24,7 +29,8 @@ export async function doing(button, work) {
   } finally {
     button.disabled = false;
     // What is disabled loses the focus. Without its button, the keyboard would have to begin at the header again.
-    if (focused && document.activeElement === document.body) (button.offsetParent ? button : document.getElementById("content")).focus({ preventScroll: true });
+    if (focused && document.activeElement === document.body)
+      (button.offsetParent ? button : document.getElementById("content")).focus({ preventScroll: true });
   }
 }
 
@@ -40,19 +46,29 @@ export function present(input, value) {
 
 export function field(name, input, verb, work) {
   const button = el("button", null, verb);
-  return el("form", { submit: (event) => {
-    event.preventDefault();
-    doing(button, async () => {
-      const result = await work();
-      if (result !== false) shown.set(input, input.value); // the next news may replace what was typed
-      return result;
-    });
-  } }, el("label", null, el("span", null, name), input), button);
+  return el(
+    "form",
+    {
+      submit: (event) => {
+        event.preventDefault();
+        doing(button, async () => {
+          const result = await work();
+          if (result !== false) shown.set(input, input.value); // the next news may replace what was typed
+          return result;
+        });
+      },
+    },
+    el("label", null, el("span", null, name), input),
+    button,
+  );
 }
 
 /** Labels from lines of `name=value`. */
 export function labelsOf(text) {
-  const pairs = text.split("\n").map((line) => line.trim()).filter(Boolean).map((line) => line.split(/=(.*)/s));
+  const pairs = text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean)
+    .map((line) => line.split(/=(.*)/s));
   return Object.fromEntries(pairs.map(([name, value]) => [name.trim(), value ?? ""]));
 }
-

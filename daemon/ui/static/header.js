@@ -8,20 +8,43 @@ const [nav, link, version, old] = ["nav", "link", "version", "old"].map((id) => 
 let versionLoaded = false;
 
 export function drawLinks({ model, reader }, title) {
-  const ofSwarm = [["#/", "Swarm"], ...(reader ? [] : [["#/alerts", "Alerts"]]), ["#/history", "History"], ["#/volumes", "Volumes"]];
-  nav.replaceChildren(...[...(model.alone === null ? ofSwarm : []), ["#/host", "This host"]].map(([href, text]) =>
-    el("a", { href, "aria-current": title === text.replace("This host", "Host") && "page" }, text)));
+  const ofSwarm = [
+    ["#/", "Swarm"],
+    ...(reader ? [] : [["#/alerts", "Alerts"]]),
+    ["#/history", "History"],
+    ["#/volumes", "Volumes"],
+  ];
+  nav.replaceChildren(
+    ...[...(model.alone === null ? ofSwarm : []), ["#/host", "This host"]].map(([href, text]) =>
+      el("a", { href, "aria-current": title === text.replace("This host", "Host") && "page" }, text),
+    ),
+  );
 }
 
 /** A word and a sentence on why the page may be out of date; nothing if it is live. */
 function describeDelay(model) {
   const leaderless = model.leaderless();
-  if (model.isServerLost) return ["The web UI server does not respond", "The state below is old. If shoal open has ended, run it again, and open its new link."];
+  if (model.isServerLost)
+    return [
+      "The web UI server does not respond",
+      "The state below is old. If shoal open has ended, run it again, and open its new link.",
+    ];
   if (model.lost) return ["The engine does not respond", "This page gets no news, so the state below is old."];
-  if (leaderless) return ["No leader", `This manager has had no leader since ${dateTime(seconds(leaderless.Since))}. The state of nodes, services and tasks is from then.`];
-  if (model.isOutdated()) return ["No leader", "This manager gets no response from a leader, so the state below may be old, and parts of it are missing."];
+  if (leaderless)
+    return [
+      "No leader",
+      `This manager has had no leader since ${dateTime(seconds(leaderless.Since))}. The state of nodes, services and tasks is from then.`,
+    ];
+  if (model.isOutdated())
+    return [
+      "No leader",
+      "This manager gets no response from a leader, so the state below may be old, and parts of it are missing.",
+    ];
   if (!overdue.requests.size) return [];
-  return ["Waiting for a response", "A request has waited long. If this UI is open in other windows, close some: a browser has only six connections to a server."];
+  return [
+    "Waiting for a response",
+    "A request has waited long. If this UI is open in other windows, close some: a browser has only six connections to a server.",
+  ];
 }
 
 export function drawConnection({ model, reader, readOnly }) {
@@ -30,7 +53,8 @@ export function drawConnection({ model, reader, readOnly }) {
   fill(link, word ?? (reader ? "Live, as a reader" : readOnly ? "Live, read-only" : "Live"));
   old.hidden = !word;
   fill(old, sentence);
-  if (model.lost) versionLoaded = false; // the daemon may come back as another release
+  if (model.lost)
+    versionLoaded = false; // the daemon may come back as another release
   else if (!versionLoaded) loadVersion();
 }
 

@@ -9,24 +9,39 @@ import { mark } from "./marks.js";
 import { spot } from "./polling.js";
 import { BUILT_IN, named, pruning } from "./pruning.js";
 
-const STATES = { running: "running", created: "waiting", restarting: "starting", paused: "leaving", exited: "done", dead: "failed" };
+const STATES = {
+  running: "running",
+  created: "waiting",
+  restarting: "starting",
+  paused: "leaving",
+  exited: "done",
+  dead: "failed",
+};
 
 /** The lists of system/df, which a reader may not request. */
 async function withoutSizes() {
-  const [Containers, images, { Volumes }] = await Promise.all([get("containers/json", { all: 1 }), get("images/json"), get("volumes")]);
+  const [Containers, images, { Volumes }] = await Promise.all([
+    get("containers/json", { all: 1 }),
+    get("images/json"),
+    get("volumes"),
+  ]);
   const users = (uses) => Containers.filter(uses).length;
   return {
     Containers,
     Images: images.map((image) => ({ ...image, Containers: users((container) => container.ImageID === image.Id) })),
-    Volumes: (Volumes ?? []).map((volume) => ({ ...volume,
-      UsageData: { RefCount: users((container) => container.Mounts.some((mount) => mount.Name === volume.Name)) } })),
+    Volumes: (Volumes ?? []).map((volume) => ({
+      ...volume,
+      UsageData: { RefCount: users((container) => container.Mounts.some((mount) => mount.Name === volume.Name)) },
+    })),
   };
 }
 
 /** Only a manager knows the names, and only with a leader. */
 async function servicesByVolume({ ControlAvailable, NodeID }, volumes) {
   const { Volumes = [] } = ControlAvailable && volumes.length ? await get("swarm/volumes").catch(() => ({})) : {};
-  return new Map(Volumes.filter((each) => each.NodeID === NodeID).map((each) => [each.Name, [...each.Slots, ...each.NamedBy]]));
+  return new Map(
+    Volumes.filter((each) => each.NodeID === NodeID).map((each) => [each.Name, [...each.Slots, ...each.NamedBy]]),
+  );
 }
 
 /** A service without tasks has no container, but the engine counts it as a user. */
@@ -43,39 +58,118 @@ export function host({ model, readOnly, reader }) {
   let [known, due] = [null, null];
 
   async function load() {
-    const [info, disk, nets] = await Promise.all([get("info"), reader ? withoutSizes() : get("system/df"), get("networks")]);
+    const [info, disk, nets] = await Promise.all([
+      get("info"),
+      reader ? withoutSizes() : get("system/df"),
+      get("networks"),
+    ]);
     const services = await servicesByVolume(info.Swarm, disk.Volumes);
     const usersOf = (volume) => volumeUsers(volume, services.get(volume.Name) ?? [], disk.Containers);
     known = { ...disk, Networks: nets };
     const running = disk.Containers.filter((each) => each.State === "running").length;
     const failed = disk.Containers.filter(hasFailed);
-    fill(head, el("p.path", null, model.alone === null && el("a", { href: "#/" }, "Swarm"), model.alone === null && " / ", "Host"),
+    fill(
+      head,
+      el(
+        "p.path",
+        null,
+        model.alone === null && el("a", { href: "#/" }, "Swarm"),
+        model.alone === null && " / ",
+        "Host",
+      ),
       el("h1", null, info.Name),
-      el(`p.verdict${failed.length ? ".bad" : ".good"}`, { role: "status" },
-        el("b", null, failed.length ? `${plural(failed.length, "container")} failed` : "No problems"), " ",
-        el("span", null, `${running} of ${plural(disk.Containers.length, "container")} running · ${info.NCPU} CPUs, ${bytes(info.MemTotal)} of ` +
-          `memory · Shoal ${info.ShoalVersion}`)),
-      model.alone && !/not a swarm manager\. Use/.test(model.alone) && el("p.quiet", null, model.alone));
-    fill(containers, table("Containers", ["Name", "State", "Image", "Ports", "Size", ""],
-      disk.Containers.map((each) => [
-        el("a", { href: `#/container/${each.Id}`, title: named(each) }, named(each)),
-        el("span.state", null, mark(hasFailed(each) ? "failed" : STATES[each.State] ?? "leaving"), each.Status),
-        image(each.Image),
-        [...new Set(each.Ports.filter((port) => port.PublicPort).map((port) => `${port.PublicPort} → ${port.PrivatePort}`))].join(", "),
-        reader ? "" : bytes(each.SizeRw ?? 0),
-        gone(named(each), `containers/${each.Id}`, true, { values: { force: "true" },
-          words: each.State === "running" ? "It is running, and will be killed. Its files will be deleted." : "Its files will be deleted." })]), { empty: "No containers." }));
-    fill(images, table("Images", ["Image", "Created", "Size", "Used by", ""], disk.Images.map((each) => [
-      each.RepoTags?.join(", ") || `${each.RepoDigests?.[0]?.split("@")[0] ?? ""} (no tag)`, before(each.Created), bytes(each.Size),
-      each.Containers > 0 ? plural(each.Containers, "container") : "nobody",
-      gone(each.RepoTags?.[0] ?? each.Id.slice(7, 19), `images/${each.Id}`, !(each.Containers > 0), { values: { force: "true" } })]), { empty: "No images." }));
-    fill(volumes, table("Volumes", ["Volume", "Driver", "Size", "Used by", ""], disk.Volumes.map((each) => [
-      each.Name, each.Driver, reader ? "" : bytes(Math.max(0, each.UsageData?.Size ?? 0)),
-      usersOf(each).join(", ") || "nobody",
-      gone(each.Name, `volumes/${each.Name}`, !usersOf(each).length, { words: `Its data (${bytes(Math.max(0, each.UsageData?.Size ?? 0))}) will be deleted. This cannot be undone.` })]), { empty: "No volumes." }));
-    fill(networks, table("Networks", ["Network", "Driver", "Scope", "Subnet", ""], nets.map((each) => [
-      each.Name, each.Driver, each.Scope, (each.IPAM?.Config ?? []).map((pool) => pool.Subnet).join(", "),
-      gone(each.Name, `networks/${each.Id}`, ![...BUILT_IN, "docker_gwbridge"].includes(each.Name) && !each.Ingress)])));
+      el(
+        `p.verdict${failed.length ? ".bad" : ".good"}`,
+        { role: "status" },
+        el("b", null, failed.length ? `${plural(failed.length, "container")} failed` : "No problems"),
+        " ",
+        el(
+          "span",
+          null,
+          `${running} of ${plural(disk.Containers.length, "container")} running · ${info.NCPU} CPUs, ${bytes(info.MemTotal)} of ` +
+            `memory · Shoal ${info.ShoalVersion}`,
+        ),
+      ),
+      model.alone && !/not a swarm manager\. Use/.test(model.alone) && el("p.quiet", null, model.alone),
+    );
+    fill(
+      containers,
+      table(
+        "Containers",
+        ["Name", "State", "Image", "Ports", "Size", ""],
+        disk.Containers.map((each) => [
+          el("a", { href: `#/container/${each.Id}`, title: named(each) }, named(each)),
+          el("span.state", null, mark(hasFailed(each) ? "failed" : (STATES[each.State] ?? "leaving")), each.Status),
+          image(each.Image),
+          [
+            ...new Set(
+              each.Ports.filter((port) => port.PublicPort).map((port) => `${port.PublicPort} → ${port.PrivatePort}`),
+            ),
+          ].join(", "),
+          reader ? "" : bytes(each.SizeRw ?? 0),
+          gone(named(each), `containers/${each.Id}`, true, {
+            values: { force: "true" },
+            words:
+              each.State === "running"
+                ? "It is running, and will be killed. Its files will be deleted."
+                : "Its files will be deleted.",
+          }),
+        ]),
+        { empty: "No containers." },
+      ),
+    );
+    fill(
+      images,
+      table(
+        "Images",
+        ["Image", "Created", "Size", "Used by", ""],
+        disk.Images.map((each) => [
+          each.RepoTags?.join(", ") || `${each.RepoDigests?.[0]?.split("@")[0] ?? ""} (no tag)`,
+          before(each.Created),
+          bytes(each.Size),
+          each.Containers > 0 ? plural(each.Containers, "container") : "nobody",
+          gone(each.RepoTags?.[0] ?? each.Id.slice(7, 19), `images/${each.Id}`, !(each.Containers > 0), {
+            values: { force: "true" },
+          }),
+        ]),
+        { empty: "No images." },
+      ),
+    );
+    fill(
+      volumes,
+      table(
+        "Volumes",
+        ["Volume", "Driver", "Size", "Used by", ""],
+        disk.Volumes.map((each) => [
+          each.Name,
+          each.Driver,
+          reader ? "" : bytes(Math.max(0, each.UsageData?.Size ?? 0)),
+          usersOf(each).join(", ") || "nobody",
+          gone(each.Name, `volumes/${each.Name}`, !usersOf(each).length, {
+            words: `Its data (${bytes(Math.max(0, each.UsageData?.Size ?? 0))}) will be deleted. This cannot be undone.`,
+          }),
+        ]),
+        { empty: "No volumes." },
+      ),
+    );
+    fill(
+      networks,
+      table(
+        "Networks",
+        ["Network", "Driver", "Scope", "Subnet", ""],
+        nets.map((each) => [
+          each.Name,
+          each.Driver,
+          each.Scope,
+          (each.IPAM?.Config ?? []).map((pool) => pool.Subnet).join(", "),
+          gone(
+            each.Name,
+            `networks/${each.Id}`,
+            ![...BUILT_IN, "docker_gwbridge"].includes(each.Name) && !each.Ingress,
+          ),
+        ]),
+      ),
+    );
     return known;
   }
 
@@ -83,22 +177,40 @@ export function host({ model, readOnly, reader }) {
 
   const prune = (kind) => !readOnly && pruning(model, kind, load);
 
-  const element = el("div.detail", null, head,
-    section("Containers", containers, el("p.row", null, !readOnly && el("a.button", { href: "#/create/container" }, "New container…"),
-      prune("containers"))),
+  const element = el(
+    "div.detail",
+    null,
+    head,
+    section(
+      "Containers",
+      containers,
+      el(
+        "p.row",
+        null,
+        !readOnly && el("a.button", { href: "#/create/container" }, "New container…"),
+        prune("containers"),
+      ),
+    ),
     section("Images", images, prune("images")),
     section("Volumes", volumes, prune("volumes")),
     section("Networks", networks, prune("networks")),
-    section("Events", events.element));
+    section("Events", events.element),
+  );
   let latest;
-  return { element, title: "Host", close: () => clearTimeout(due), update(touched) {
-    events.update();
-    if (!touched.all && latest === model.log.events[0]) return;
-    latest = model.log.events[0];
-    clearTimeout(due);
-    due = setTimeout(() => spot(head, load), known ? 500 : 0); // what happens at once is read once
-  } };
+  return {
+    element,
+    title: "Host",
+    close: () => clearTimeout(due),
+    update(touched) {
+      events.update();
+      if (!touched.all && latest === model.log.events[0]) return;
+      latest = model.log.events[0];
+      clearTimeout(due);
+      due = setTimeout(() => spot(head, load), known ? 500 : 0); // what happens at once is read once
+    },
+  };
 }
 
 /** Who was stopped, by a person or by the swarm, has not failed: it ended by a signal. */
-const hasFailed = (each) => each.State === "dead" || (each.State === "exited" && !/\((0|130|137|143)\)/.test(each.Status));
+const hasFailed = (each) =>
+  each.State === "dead" || (each.State === "exited" && !/\((0|130|137|143)\)/.test(each.Status));

@@ -1,7 +1,7 @@
 // What goes on in a container: its use, its processes, and a terminal.
 
 import { get, objects } from "./api.js";
-import { POINTS, chart } from "./chart.js";
+import { chart, POINTS } from "./chart.js";
 import { el, facts, fill, section, table } from "./dom.js";
 import { bytes } from "./format.js";
 import { whileVisible } from "./streams.js";
@@ -14,12 +14,19 @@ export function inside(place, shell, { readOnly, reader }) {
   const [use, processes, screen] = [el("div"), el("div"), el("div")];
   const stop = new AbortController();
   let [term, timer] = [null, null];
-  const open = el("button", { type: "button", click: () => {
-    term?.close();
-    term = terminal(shell);
-    screen.replaceChildren(term.element);
-    term.focus();
-  } }, "Open a terminal");
+  const open = el(
+    "button",
+    {
+      type: "button",
+      click: () => {
+        term?.close();
+        term = terminal(shell);
+        screen.replaceChildren(term.element);
+        term.focus();
+      },
+    },
+    "Open a terminal",
+  );
 
   async function look() {
     try {
@@ -51,17 +58,31 @@ export function inside(place, shell, { readOnly, reader }) {
     if (passed > 0 && passed < 1e11) cpu.push((100 * spent) / passed);
     memory.push(now.memory_stats.usage ?? 0);
     for (const values of [cpu, memory]) values.splice(0, values.length - POINTS);
-    const net = Object.values(now.networks ?? {}).reduce((sum, each) => [sum[0] + each.rx_bytes, sum[1] + each.tx_bytes], [0, 0]);
+    const net = Object.values(now.networks ?? {}).reduce(
+      (sum, each) => [sum[0] + each.rx_bytes, sum[1] + each.tx_bytes],
+      [0, 0],
+    );
     use.replaceChildren(
       chart("CPU", cpu, `${(cpu.at(-1) ?? 0).toFixed(1)} %`, 100),
       chart("Memory", memory, bytes(memory.at(-1)), 0),
-      facts([["Processes", String(now.pids_stats?.current ?? 0)], ["Network", `${bytes(net[0])} in, ${bytes(net[1])} out`]]));
+      facts([
+        ["Processes", String(now.pids_stats?.current ?? 0)],
+        ["Network", `${bytes(net[0])} in, ${bytes(net[1])} out`],
+      ]),
+    );
   }
 
   measure();
   if (!reader) look(); // command lines may hold passwords
   return {
-    element: el("div.inside", null, !readOnly && open, screen, section("Usage", use), !reader && section("Processes", processes)),
+    element: el(
+      "div.inside",
+      null,
+      !readOnly && open,
+      screen,
+      section("Usage", use),
+      !reader && section("Processes", processes),
+    ),
     close: () => {
       clearTimeout(timer);
       stop.abort();

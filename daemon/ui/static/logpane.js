@@ -12,11 +12,17 @@ export function logPane() {
 
   function insert(line) {
     const { stamp, time, who, text, stderr } = line;
-    const row = el(stderr ? "div.err" : "div", { hidden: !matches(text, words) },
-      stamp && el("time", { title: stamp }, dateTime(time / 1000)), who && el("span.who", null, who), text || " ");
+    const row = el(
+      stderr ? "div.err" : "div",
+      { hidden: !matches(text, words) },
+      stamp && el("time", { title: stamp }, dateTime(time / 1000)),
+      who && el("span.who", null, who),
+      text || " ",
+    );
     lines.set(row, line);
     let next = null; // lines of several tasks come task by task
-    for (let other = element.lastChild; time && lines.get(other)?.time > time; other = other.previousSibling) next = other;
+    for (let other = element.lastChild; time && lines.get(other)?.time > time; other = other.previousSibling)
+      next = other;
     element.insertBefore(row, next);
   }
 
@@ -34,7 +40,11 @@ export function logPane() {
       words = wanted;
       for (const row of element.children) row.hidden = lines.has(row) && !matches(lines.get(row).text, words);
     },
-    text: () => [...element.children].filter((row) => !row.hidden && lines.has(row)).map((row) => lines.get(row))
-      .map(({ stamp, who, text }) => `${[stamp, who, text].filter(Boolean).join(" ")}\n`).join(""),
+    text: () =>
+      [...element.children]
+        .filter((row) => !row.hidden && lines.has(row))
+        .map((row) => lines.get(row))
+        .map(({ stamp, who, text }) => `${[stamp, who, text].filter(Boolean).join(" ")}\n`)
+        .join(""),
   };
 }

@@ -23,7 +23,8 @@ export function keptLog(selection, nameOf = (task, node) => `${task}@${node}`) {
       for (const { Node: node, Task: name, TaskID: task, Lines = [], Missing } of messages) {
         if (Missing) notes.push(`The logs of ${node} are missing: ${Missing}.`);
         const who = selection.task ? "" : nameOf(name ?? "", node);
-        for (const { Time, Text, Stderr } of Lines) lines.push({ stamp: Time, time: millisecondsOf(Time), task, who, text: Text, stderr: Stderr });
+        for (const { Time, Text, Stderr } of Lines)
+          lines.push({ stamp: Time, time: millisecondsOf(Time), task, who, text: Text, stderr: Stderr });
       }
       if (lines.length > 2 * LINES_MAX) lines = lastOf(lines);
     }
@@ -42,21 +43,33 @@ export function servicesLog(model, ids, selection, stack = "") {
     const who = nameOf(`${serviceName(ServiceID)}${slot ? `.${slot}` : ""}`, model.nodes.get(NodeID)?.Name ?? "?");
     return Lines.flatMap(({ Time, Data, Stderr: stderr }) => {
       const [stream, time] = [`${task} ${stderr}`, Time / 1e6];
-      const text = joiner.decode(stream, Uint8Array.from(atob(Data), (letter) => letter.charCodeAt(0)));
+      const text = joiner.decode(
+        stream,
+        Uint8Array.from(atob(Data), (letter) => letter.charCodeAt(0)),
+      );
       return joiner.take(stream, { stamp: new Date(time).toISOString(), time, task, who, text, stderr });
     });
   }
 
   async function* follow(signal) {
-    while (!model.whole) { // the lines get their names from the feed, which a tab also has to open again
+    while (!model.whole) {
+      // the lines get their names from the feed, which a tab also has to open again
       await new Promise((go) => setTimeout(go, FEED_WAIT_MS));
       signal.throwIfAborted();
     }
     const tail = Math.min(TAIL_MAX, Math.max(TAIL_MIN, Math.floor(TAIL_OF_STACK / ids.length)));
     const joiner = new Joiner();
-    for await (const batches of objects("/api/swarm/logs", { services: ids.join(","), follow: 1, stdout: 1, stderr: 1, tail }, signal)) {
-      yield { lines: batches.flatMap((batch) => linesOf(joiner, batch)),
-        notes: batches.filter((batch) => batch.Error).map((batch) => `The log of ${serviceName(batch.ServiceID)} is incomplete: ${batch.Error}`) };
+    for await (const batches of objects(
+      "/api/swarm/logs",
+      { services: ids.join(","), follow: 1, stdout: 1, stderr: 1, tail },
+      signal,
+    )) {
+      yield {
+        lines: batches.flatMap((batch) => linesOf(joiner, batch)),
+        notes: batches
+          .filter((batch) => batch.Error)
+          .map((batch) => `The log of ${serviceName(batch.ServiceID)} is incomplete: ${batch.Error}`),
+      };
     }
   }
 
@@ -67,9 +80,15 @@ export function servicesLog(model, ids, selection, stack = "") {
 async function* readEntries(path, { tty, task = "" }, query, signal) {
   const [frames, joiner] = [new Frames(), new Joiner()];
   const lineOf = (entry, stream) => ({ ...stamped(entry), task, who: "", stderr: stream >= 2 });
-  const ofFrames = (piece) => frames.take(piece).flatMap(([stream, data]) => joiner.take(stream, lineOf(joiner.decode(stream, data), stream)));
-  const ofTerminal = (piece) => joiner.decode(1, piece).split(/(?<=\n)/).filter(Boolean).flatMap((text) => joiner.take(1, { text }))
-    .map(({ text }) => lineOf(text, 1));
+  const ofFrames = (piece) =>
+    frames.take(piece).flatMap(([stream, data]) => joiner.take(stream, lineOf(joiner.decode(stream, data), stream)));
+  const ofTerminal = (piece) =>
+    joiner
+      .decode(1, piece)
+      .split(/(?<=\n)/)
+      .filter(Boolean)
+      .flatMap((text) => joiner.take(1, { text }))
+      .map(({ text }) => lineOf(text, 1));
   for await (const piece of pieces(`/api/${path}/logs`, { stdout: 1, stderr: 1, timestamps: 1, ...query }, signal)) {
     yield { lines: tty ? ofTerminal(piece) : ofFrames(piece), notes: [] };
   }
@@ -80,8 +99,12 @@ async function* readEntries(path, { tty, task = "" }, query, signal) {
 export function taskLog(model, { ID: task, NodeID: node = "", Spec }) {
   return {
     ...keptLog({ task, node }),
-    follow: (signal) => readEntries(`tasks/${task}`, { tty: Spec.ContainerSpec?.TTY, task }, { follow: 1, tail: TAIL_MAX }, signal),
-    hasEnded: () => model.whole && !model.isOutdated() && !["running", "starting", "waiting"].includes(model.tasks.has(task) && model.kind(model.tasks.get(task))),
+    follow: (signal) =>
+      readEntries(`tasks/${task}`, { tty: Spec.ContainerSpec?.TTY, task }, { follow: 1, tail: TAIL_MAX }, signal),
+    hasEnded: () =>
+      model.whole &&
+      !model.isOutdated() &&
+      !["running", "starting", "waiting"].includes(model.tasks.has(task) && model.kind(model.tasks.get(task))),
   };
 }
 

@@ -15,7 +15,8 @@ export const matches = (text, words) => text.toLowerCase().includes(words.toLowe
 export const patternOf = (words) => `(?i)${words.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")}`;
 
 /** Unlike `Date.parse`, it keeps the microseconds. */
-export const millisecondsOf = (stamp) => Date.parse(stamp.replace(/\.\d*/, "")) + 1000 * Number(/\.\d+/.exec(stamp)?.[0] ?? 0) || 0;
+export const millisecondsOf = (stamp) =>
+  Date.parse(stamp.replace(/\.\d*/, "")) + 1000 * Number(/\.\d+/.exec(stamp)?.[0] ?? 0) || 0;
 
 /** An entry of Docker's log endpoints begins with its time. */
 export function stamped(entry) {

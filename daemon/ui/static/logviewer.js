@@ -21,16 +21,23 @@ const isLasting = ({ status }) => (status >= 400 && status < 500) || status === 
 export function logViewer(name, controls = null) {
   const [pane, state] = [logPane(), el("p.quiet.logstate", { role: "status" })];
   let [source, stop, timer] = [null, null, 0];
-  const search = el("input", { type: "search", placeholder: "Search", "aria-label": "Search the log",
+  const search = el("input", {
+    type: "search",
+    placeholder: "Search",
+    "aria-label": "Search the log",
     keydown: (event) => event.key === "Enter" && start(),
     input() {
       pane.filter(search.value.trim());
       clearTimeout(timer);
       timer = setTimeout(start, TYPING_MS);
-    } });
+    },
+  });
 
   function download() {
-    const link = el("a", { href: URL.createObjectURL(new Blob([pane.text()], { type: "text/plain" })), download: `${name}.log` });
+    const link = el("a", {
+      href: URL.createObjectURL(new Blob([pane.text()], { type: "text/plain" })),
+      download: `${name}.log`,
+    });
     link.click();
     URL.revokeObjectURL(link.href);
   }
@@ -53,15 +60,19 @@ export function logViewer(name, controls = null) {
     for await (const { lines, notes } of source.follow(signal)) {
       const last = await earlier;
       signal.throwIfAborted();
-      if (isFirst) { // until now, the lines of a broken connection could still be read
+      if (isFirst) {
+        // until now, the lines of a broken connection could still be read
         pane.clear();
         [isFirst, state.textContent] = [false, ""];
       }
       const isNew = (line) => !last?.has(line.task) || line.time > last.get(line.task) + SAME_TIME_MS;
       // Other lines would push the matches out of the pane.
-      pane.add(visible(lines).filter((line) => isNew(line) && matches(line.text, words)), notes);
+      pane.add(
+        visible(lines).filter((line) => isNew(line) && matches(line.text, words)),
+        notes,
+      );
     }
-    if (!await source.hasEnded(signal)) throw new Error("the connection was closed");
+    if (!(await source.hasEnded(signal))) throw new Error("the connection was closed");
     state.textContent ||= "The log has ended.";
   }
 
@@ -90,7 +101,13 @@ export function logViewer(name, controls = null) {
   }
 
   return {
-    element: el("div", null, el("div.row", null, controls, search, el("button", { type: "button", click: download }, "Download")), state, pane.element),
+    element: el(
+      "div",
+      null,
+      el("div.row", null, controls, search, el("button", { type: "button", click: download }, "Download")),
+      state,
+      pane.element,
+    ),
     show(next) {
       source = next;
       pane.clear();

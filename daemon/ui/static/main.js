@@ -1,6 +1,6 @@
 // From the link to the page: a session, the feed, and the view that the address names.
 
-import { Refused, askLeader, get, leader, objects, openSession, overdue, session } from "./api.js";
+import { askLeader, get, leader, objects, openSession, overdue, Refused, session } from "./api.js";
 import { el } from "./dom.js";
 import { seconds } from "./format.js";
 import { clearHeader, drawConnection, drawLinks } from "./header.js";
@@ -40,8 +40,16 @@ function draw() {
 async function loadPast() {
   pastLoaded = true;
   const { Entries = [] } = await get("swarm/timeline", { limit: 200 }).catch(() => ({})); // the page History shows the error
-  model.log.addPast(folded(Entries).filter((each) => each.Kind && seconds(each.Time) > knownUntil).map((each) => ({ tone: toneOf(each), text: [textOf(each), each.Reason].filter(Boolean).join(": "),
-    href: linkOf(each), time: seconds(each.Time) })));
+  model.log.addPast(
+    folded(Entries)
+      .filter((each) => each.Kind && seconds(each.Time) > knownUntil)
+      .map((each) => ({
+        tone: toneOf(each),
+        text: [textOf(each), each.Reason].filter(Boolean).join(": "),
+        href: linkOf(each),
+        time: seconds(each.Time),
+      })),
+  );
   later();
 }
 
@@ -63,7 +71,12 @@ async function readFeed(signal) {
     }
   } finally {
     // A hidden tab misses changes and events.
-    if (signal.aborted) [model.whole, pastLoaded, knownUntil] = [false, false, pastLoaded ? model.log.events[0]?.time ?? 0 : knownUntil];
+    if (signal.aborted)
+      [model.whole, pastLoaded, knownUntil] = [
+        false,
+        false,
+        pastLoaded ? (model.log.events[0]?.time ?? 0) : knownUntil,
+      ];
   }
 }
 
@@ -84,7 +97,9 @@ function stranger(message) {
   view?.close?.();
   view = null;
   clearHeader();
-  content.replaceChildren(el("div.stranger", { role: "alert" }, el("h1", null, "Cannot open the web UI"), el("p", null, message)));
+  content.replaceChildren(
+    el("div.stranger", { role: "alert" }, el("h1", null, "Cannot open the web UI"), el("p", null, message)),
+  );
 }
 
 const keyInAddress = () => new URLSearchParams(location.hash.slice(1)).get("key");
@@ -105,7 +120,9 @@ async function begin() {
   let refused = null;
   if (key) {
     history.replaceState(null, "", location.pathname); // neither seen nor kept
-    await openSession(key).catch((error) => { refused = error; });
+    await openSession(key).catch((error) => {
+      refused = error;
+    });
   }
   try {
     const { ReadOnly, Reader } = await session(); // there may be one from before
@@ -123,7 +140,11 @@ async function begin() {
     [model.isLeaderSilent, model.touched.all] = [leader.isSilent, true];
     if (view) later();
   };
-  polled(el("div"), LEADER_MS, async (signal) => model.whole && !model.lost && !model.leaderless() && askLeader(signal));
+  polled(
+    el("div"),
+    LEADER_MS,
+    async (signal) => model.whole && !model.lost && !model.leaderless() && askLeader(signal),
+  );
   document.getElementById("zone").textContent = `Times are in ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`;
   watchVisibility();
   follow();

@@ -54,7 +54,9 @@ export class Marks {
   /** The task under the pointer. */
   at(event) {
     const box = this.element.getBoundingClientRect();
-    const [column, row] = [event.clientX - box.left, event.clientY - box.top].map((each) => Math.floor(each / this.cell));
+    const [column, row] = [event.clientX - box.left, event.clientY - box.top].map((each) =>
+      Math.floor(each / this.cell),
+    );
     if (column < 0 || row < 0 || column >= this.columns) return undefined;
     return this.tasks[row * this.columns + column];
   }

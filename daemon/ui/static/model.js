@@ -15,7 +15,11 @@ export const KINDS = {
 };
 
 /** By the state of a run: the words for any service, and for a scheduled one. */
-const ENDS = { completed: ["Completed", "Last run completed"], failed: ["Failed", "Last run failed"], none: ["", "Waiting for its schedule"] };
+const ENDS = {
+  completed: ["Completed", "Last run completed"],
+  failed: ["Failed", "Last run failed"],
+  none: ["", "Waiting for its schedule"],
+};
 
 export class Model {
   constructor() {
@@ -68,7 +72,7 @@ export class Model {
     if (message.Silent) [this.silent, this.touched.all] = [new Set(message.Silent), true];
     if (message.Troubles) {
       this.problems = message.Troubles.filter((trouble) => !trouble.Cause);
-      const all = this.problems.flatMap((trouble) => [trouble, ...trouble.Consequences ?? []]);
+      const all = this.problems.flatMap((trouble) => [trouble, ...(trouble.Consequences ?? [])]);
       for (const { ID } of [...this.wrong, ...all]) this.touched.services.add(ID);
       this.wrong = all.map((trouble) => ({ Kind: "", ID: "", Why: "", Cure: "", ...trouble }));
       const unreached = this.leaderless() ? this.wrong.filter((trouble) => trouble.Key.startsWith("node-down/")) : [];
@@ -84,12 +88,22 @@ export class Model {
     }
     for (const node of message.Nodes ?? []) {
       const known = this.nodes.get(node.ID);
-      const now = { Name: node.ID.slice(0, 8), State: "", Message: "", Availability: "active", Role: "worker", Addr: "", NanoCPUs: 0,
-        MemoryBytes: 0, ...node };
+      const now = {
+        Name: node.ID.slice(0, 8),
+        State: "",
+        Message: "",
+        Availability: "active",
+        Role: "worker",
+        Addr: "",
+        NanoCPUs: 0,
+        MemoryBytes: 0,
+        ...node,
+      };
       if (known && this.whole && known.State !== now.State) {
         this.log.note(now.State === "ready" ? "good" : "bad", `Node ${now.Name} is ${now.State}`, `#/node/${now.ID}`);
       }
-      if (known?.State !== now.State) { // its tasks are out of sight, or back
+      if (known?.State !== now.State) {
+        // its tasks are out of sight, or back
         this.standings.clear();
         this.touched.all = true;
       }
@@ -98,9 +112,28 @@ export class Model {
       this.touched.objects.add(node.ID);
     }
     for (const service of message.Services ?? []) {
-      this.services.set(service.ID, { Name: "", Image: "", Stack: "", Mode: "replicated", Replicas: 0, UpdateState: "",
-        UpdateMessage: "", UpdateDone: 0, UpdateOf: 0, NanoCPUs: 0, MemoryBytes: 0, Ports: [], Urls: [], Priorities: {}, CanaryTasks: null,
-        Scheduled: false, Stopped: false, RunState: "", RunCompleted: 0, ...service });
+      this.services.set(service.ID, {
+        Name: "",
+        Image: "",
+        Stack: "",
+        Mode: "replicated",
+        Replicas: 0,
+        UpdateState: "",
+        UpdateMessage: "",
+        UpdateDone: 0,
+        UpdateOf: 0,
+        NanoCPUs: 0,
+        MemoryBytes: 0,
+        Ports: [],
+        Urls: [],
+        Priorities: {},
+        CanaryTasks: null,
+        Scheduled: false,
+        Stopped: false,
+        RunState: "",
+        RunCompleted: 0,
+        ...service,
+      });
       this.touched.services.add(service.ID);
       this.touched.objects.add(service.ID);
       this.standings.delete(service.ID);
@@ -123,7 +156,10 @@ export class Model {
     task.arrived = before?.node === task.node ? before.arrived : this.whole ? performance.now() : -Infinity;
     if (before && before.node !== task.node) this.#drop(before);
     this.tasks.set(task.id, task);
-    for (const [index, key] of [[this.ofNode, task.node], [this.ofService, task.service]]) {
+    for (const [index, key] of [
+      [this.ofNode, task.node],
+      [this.ofService, task.service],
+    ]) {
       if (!index.has(key)) index.set(key, new Set());
       index.get(key).add(task.id);
     }
@@ -143,8 +179,11 @@ export class Model {
     this.touched.services.add(task.service);
     if (["failed", "rejected", "orphaned"].includes(task.state)) {
       const where = this.nodes.get(task.node)?.Name ?? "no node";
-      this.log.note("bad", `${this.taskName(task)} ${task.state} on ${where}${task.reason ? `: ${task.reason}` : ""}`,
-        `#/task/${task.id}`);
+      this.log.note(
+        "bad",
+        `${this.taskName(task)} ${task.state} on ${where}${task.reason ? `: ${task.reason}` : ""}`,
+        `#/task/${task.id}`,
+      );
     }
   }
 
@@ -171,7 +210,12 @@ export class Model {
     const place = (text) => text.replace(/^https?:\/\/([^/:]+)(:\d+)?/, "$1");
     const priority = (each) => Object.entries(each.Priorities).find(([own]) => place(own) === place(url))?.[1] ?? 0;
     return [...this.services.values()]
-      .filter((other) => priority(other) > priority(service) && other.Urls.some((own) => place(own) === place(url)) && this.standing(other).counts.running)
+      .filter(
+        (other) =>
+          priority(other) > priority(service) &&
+          other.Urls.some((own) => place(own) === place(url)) &&
+          this.standing(other).counts.running,
+      )
       .sort((one, other) => priority(other) - priority(one))[0];
   }
 
@@ -200,7 +244,8 @@ export class Model {
   taskName(task) {
     const service = this.services.get(task.service)?.Name ?? "task";
     // Tasks of a job have no slot to tell them apart.
-    if (!task.slot && this.services.get(task.service)?.Mode === "replicated-job") return `${service}.${task.id.slice(0, 6)}`;
+    if (!task.slot && this.services.get(task.service)?.Mode === "replicated-job")
+      return `${service}.${task.id.slice(0, 6)}`;
     return `${service}.${task.slot || this.nodes.get(task.node)?.Name || "?"}`;
   }
 
@@ -210,23 +255,33 @@ export class Model {
 
   /** Whether a node, or a service with a task there, has these words in its name. */
   isNamed(node, words) {
-    return node.Name.toLowerCase().includes(words) || this.tasksOf(this.ofNode, node.ID)
-      .some((task) => this.services.get(task.service)?.Name.toLowerCase().includes(words));
+    return (
+      node.Name.toLowerCase().includes(words) ||
+      this.tasksOf(this.ofNode, node.ID).some((task) =>
+        this.services.get(task.service)?.Name.toLowerCase().includes(words),
+      )
+    );
   }
 
   /** Where a published port answers: on each node, or on the nodes of the service's tasks. */
   addressOf(service, [published, , protocol, mode]) {
     if (protocol !== "tcp") return null;
     const tasks = this.tasksOf(this.ofService, service.ID).filter((task) => this.kind(task) === "running");
-    const places = mode === "host" ? tasks.map((task) => this.nodes.get(task.node)) : [this.nodes.get(this.leader), ...this.nodes.values()];
+    const places =
+      mode === "host"
+        ? tasks.map((task) => this.nodes.get(task.node))
+        : [this.nodes.get(this.leader), ...this.nodes.values()];
     const address = places.find((node) => node?.State === "ready" && node.Addr)?.Addr;
     return address ? `http://${address.includes(":") ? `[${address}]` : address}:${published}/` : null;
   }
 
   /** Services in the order of their names. */
   rank(id) {
-    this.ranks ??= new Map([...this.services.values()].sort((one, other) => byName(one.Name, other.Name))
-      .map((service, at) => [service.ID, at]));
+    this.ranks ??= new Map(
+      [...this.services.values()]
+        .sort((one, other) => byName(one.Name, other.Name))
+        .map((service, at) => [service.ID, at]),
+    );
     return this.ranks.get(id) ?? -1;
   }
 
@@ -255,13 +310,16 @@ export class Model {
     }
     if (service.Mode === "replicated") wanted = service.Replicas;
     const hasRuns = service.Scheduled || service.Mode.endsWith("-job");
-    const over = ["completed", "failed"].includes(service.RunState) || (service.Scheduled && service.RunState === "none");
+    const over =
+      ["completed", "failed"].includes(service.RunState) || (service.Scheduled && service.RunState === "none");
     if (hasRuns) wanted = counts.running + counts.starting + counts.waiting;
     else wanted = Math.max(0, wanted - service.RunCompleted);
     const short = over ? 0 : hasRuns ? counts.waiting : Math.max(0, wanted - counts.running);
     const [reason = ""] = [...reasons].sort((one, other) => other[1] - one[1])[0] ?? [];
     const done = service.RunCompleted ? `, ${service.RunCompleted} completed` : "";
-    const words = over ? ENDS[service.RunState][Number(service.Scheduled)] : `${counts.running} of ${wanted} tasks running${done}`;
+    const words = over
+      ? ENDS[service.RunState][Number(service.Scheduled)]
+      : `${counts.running} of ${wanted} tasks running${done}`;
     return { counts, wanted, short, reason, since, over, words };
   }
 
@@ -289,7 +347,7 @@ export class Model {
 
   /** What a node's host uses, whoever uses it; null while it does not tell. */
   use(id) {
-    return this.nodes.get(id)?.State === "ready" ? this.readings.get(id) ?? null : null;
+    return this.nodes.get(id)?.State === "ready" ? (this.readings.get(id) ?? null) : null;
   }
 
   /** What the tasks on a node reserve. */
@@ -306,7 +364,13 @@ export class Model {
 }
 
 /** `nodes` and `services` by their tasks, too; `objects` are those that changed themselves; `uses`: what nodes use. */
-export const nothing = () => ({ nodes: new Set(), services: new Set(), objects: new Set(), uses: new Set(), all: false });
+export const nothing = () => ({
+  nodes: new Set(),
+  services: new Set(),
+  objects: new Set(),
+  uses: new Set(),
+  all: false,
+});
 
 /** How far an update or a rollback is, in words and as a part of 1; null when there is none. */
 export function updateOf({ UpdateState: state, UpdateDone: done, UpdateOf: of, CanaryTasks: canary, Stopped }) {
@@ -314,13 +378,34 @@ export function updateOf({ UpdateState: state, UpdateDone: done, UpdateOf: of, C
   if (canary && !state.endsWith("paused")) return { words: "canary waiting for promotion", done, of, paused: false };
   const words = UPDATES[state];
   if (!words) return null;
-  const far = of ? `${state.endsWith("paused") ? " at" : ","} ${done} of ${of} tasks${state.endsWith("paused") ? "" : " done"}` : "";
+  const far = of
+    ? `${state.endsWith("paused") ? " at" : ","} ${done} of ${of} tasks${state.endsWith("paused") ? "" : " done"}`
+    : "";
   return { words: words + far, done, of, paused: state.endsWith("paused") };
 }
 
-function readProblem({ Kind: kind, ID: id, What: text, Why: why, Cure: cure, Severity, Since: since, Revision: revision, Consequences = [] }) {
-  return { tone: Severity === "warning" ? "warn" : "bad", text, why, cure, id, since, revision, href: kind ? `#/${kind}/${id}` : null,
-    consequences: Consequences.map((each) => ({ ...readProblem(each), cure: "", since: "" })) };
+function readProblem({
+  Kind: kind,
+  ID: id,
+  What: text,
+  Why: why,
+  Cure: cure,
+  Severity,
+  Since: since,
+  Revision: revision,
+  Consequences = [],
+}) {
+  return {
+    tone: Severity === "warning" ? "warn" : "bad",
+    text,
+    why,
+    cure,
+    id,
+    since,
+    revision,
+    href: kind ? `#/${kind}/${id}` : null,
+    consequences: Consequences.map((each) => ({ ...readProblem(each), cure: "", since: "" })),
+  };
 }
 
 function readTask([id, service, node, slot, state, desired, since, reason]) {

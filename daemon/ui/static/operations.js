@@ -12,7 +12,12 @@ function report(stack, state) {
   for (const watcher of watchers) watcher();
 }
 
-const printed = (lines) => el("pre.plan", { tabindex: 0, role: "region", "aria-label": "Output" }, lines.map((line) => el(line.startsWith("warning:") ? "div.warning" : "div", null, line)));
+const printed = (lines) =>
+  el(
+    "pre.plan",
+    { tabindex: 0, role: "region", "aria-label": "Output" },
+    lines.map((line) => el(line.startsWith("warning:") ? "div.warning" : "div", null, line)),
+  );
 
 export const dismiss = (stack) => report(stack, null);
 
@@ -44,7 +49,7 @@ export async function planned(stack, { title, verb, note, plan, run, needsChange
     return false;
   }
   dismiss(stack);
-  if (location.hash !== page || !await sure(title, [printed(lines), note && el("p", null, note)], verb)) return false;
+  if (location.hash !== page || !(await sure(title, [printed(lines), note && el("p", null, note)], verb))) return false;
   return carryOut(stack, words, () => run(made));
 }
 
@@ -54,8 +59,16 @@ export function outcome(stack, changed = () => {}) {
   const element = el("div", { role: "status", click: ({ target }) => target.matches("button") && dismiss(name()) });
   function draw() {
     const { tone, text, lines } = last.get(name()) ?? {};
-    fill(element, tone && el(`div.note.outcome.${tone}`, null,
-      el("div.row", null, el("b", null, text), tone !== "busy" && el("button", { type: "button" }, "Dismiss")), lines && printed(lines)));
+    fill(
+      element,
+      tone &&
+        el(
+          `div.note.outcome.${tone}`,
+          null,
+          el("div.row", null, el("b", null, text), tone !== "busy" && el("button", { type: "button" }, "Dismiss")),
+          lines && printed(lines),
+        ),
+    );
     requestAnimationFrame(() => element.querySelector("pre")?.scrollTo(0, 1e6)); // the result follows warnings and progress
   }
   function watcher() {

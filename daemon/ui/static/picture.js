@@ -3,7 +3,7 @@
 import { el, fill, meter, table } from "./dom.js";
 import { bytes, percent, plural } from "./format.js";
 import { Marks, mark } from "./marks.js";
-import { KINDS, byName } from "./model.js";
+import { byName, KINDS } from "./model.js";
 
 const FEW = 12;
 const MANY = 100;
@@ -21,10 +21,13 @@ export class Picture {
     this.sizes = new ResizeObserver(() => this.draw(true));
     this.sizes.observe(this.grid);
     this.stale = new Set(); // tiles to draw: those in sight at once, others when there is time
-    this.seen = new IntersectionObserver((entries) => {
-      for (const { target, isIntersecting } of entries) this.tiles.get(target.dataset.id)?.appear(isIntersecting);
-      this.#flush();
-    }, { rootMargin: "400px" });
+    this.seen = new IntersectionObserver(
+      (entries) => {
+        for (const { target, isIntersecting } of entries) this.tiles.get(target.dataset.id)?.appear(isIntersecting);
+        this.#flush();
+      },
+      { rootMargin: "400px" },
+    );
     this.idle = null;
   }
 
@@ -42,7 +45,10 @@ export class Picture {
 
   /** A new mark is ringed for a moment; then the ring has to go. */
   settle() {
-    this.draw(false, [...this.tiles].filter(([, tile]) => tile.marks.ringed).map(([id]) => id));
+    this.draw(
+      false,
+      [...this.tiles].filter(([, tile]) => tile.marks.ringed).map(([id]) => id),
+    );
   }
 
   /** Show where the tasks of a service are. */
@@ -55,13 +61,20 @@ export class Picture {
   update(touched, words) {
     const filtered = words !== this.words;
     this.words = words;
-    if (touched.all || filtered || (words && touched.nodes.size) || [...touched.nodes].some((id) => !this.tiles.has(id))) this.#arrange();
+    if (
+      touched.all ||
+      filtered ||
+      (words && touched.nodes.size) ||
+      [...touched.nodes].some((id) => !this.tiles.has(id))
+    )
+      this.#arrange();
     this.draw(touched.all || filtered, touched.nodes);
     for (const id of touched.uses) this.tiles.get(id)?.measure();
   }
 
   #arrange() {
-    const nodes = [...this.model.nodes.values()].filter((node) => !this.words || this.model.isNamed(node, this.words))
+    const nodes = [...this.model.nodes.values()]
+      .filter((node) => !this.words || this.model.isNamed(node, this.words))
       .sort((one, other) => byName(one.Name, other.Name));
     const many = nodes.length > MANY;
     if (many) nodes.sort((one, other) => (one.State === "ready") - (other.State === "ready")); // nobody reads a thousand
@@ -116,13 +129,38 @@ export class Picture {
       const tasks = model.tasksOf(model.ofNode, id);
       const running = tasks.filter((task) => model.kind(task) === "running").length;
       const [cpus, kept] = [node.NanoCPUs, reserved.cpus].map((each) => +(each / 1e9).toFixed(2));
-      return [el("a", { href: `#/node/${id}` }, node.Name), model.isSilent(id) ? "unreachable" : node.State, node.Availability,
-        id === model.leader ? "leader" : node.Role, `${running} of ${tasks.length}`, part(use?.cpu, 1, cpus), kept,
-        part(use?.memory, node.MemoryBytes, bytes(node.MemoryBytes)), bytes(reserved.memory),
-        part(use?.disk, use?.diskSize, bytes(use?.diskSize))];
+      return [
+        el("a", { href: `#/node/${id}` }, node.Name),
+        model.isSilent(id) ? "unreachable" : node.State,
+        node.Availability,
+        id === model.leader ? "leader" : node.Role,
+        `${running} of ${tasks.length}`,
+        part(use?.cpu, 1, cpus),
+        kept,
+        part(use?.memory, node.MemoryBytes, bytes(node.MemoryBytes)),
+        bytes(reserved.memory),
+        part(use?.disk, use?.diskSize, bytes(use?.diskSize)),
+      ];
     });
-    fill(this.text, table("Nodes", ["Node", "State", "Availability", "Role", "Running tasks", "CPUs used", "reserved", "Memory used",
-      "reserved", "Disk used"], rows));
+    fill(
+      this.text,
+      table(
+        "Nodes",
+        [
+          "Node",
+          "State",
+          "Availability",
+          "Role",
+          "Running tasks",
+          "CPUs used",
+          "reserved",
+          "Memory used",
+          "reserved",
+          "Disk used",
+        ],
+        rows,
+      ),
+    );
   }
 }
 
@@ -147,7 +185,9 @@ class Tile {
       },
       mousemove: (event) => {
         const task = this.marks.at(event);
-        this.element.title = task ? `${model.taskName(task)} ${KINDS[task.kind]}${task.reason ? `: ${task.reason}` : ""}` : "";
+        this.element.title = task
+          ? `${model.taskName(task)} ${KINDS[task.kind]}${task.reason ? `: ${task.reason}` : ""}`
+          : "";
       },
     });
   }
@@ -176,7 +216,14 @@ class Tile {
   #label(node, tasks) {
     const leads = node.ID === this.model.leader;
     const silent = this.model.isSilent(node.ID);
-    const state = node.State !== "ready" ? node.State : silent ? "unreachable" : node.Availability !== "active" ? node.Availability : "";
+    const state =
+      node.State !== "ready"
+        ? node.State
+        : silent
+          ? "unreachable"
+          : node.Availability !== "active"
+            ? node.Availability
+            : "";
     const role = leads ? "leader" : node.Role === "manager" ? "manager" : "";
     const running = tasks.filter((task) => task.kind === "running").length;
     const words = `${node.Name}: ${state || "ready"}${role ? `, ${role}` : ""}, ${running} of ${plural(tasks.length, "task")} running`;
@@ -194,8 +241,15 @@ class Tile {
     const node = this.model.nodes.get(this.id);
     if (!node || !this.inSight) return; // of a thousand, few are
     const [reserved, use] = [this.model.reserved(this.id), this.model.use(this.id)];
-    fill(this.bars, bar("CPU", use?.cpu, node.NanoCPUs ? reserved.cpus / node.NanoCPUs : 0),
-      bar("Mem", use && node.MemoryBytes ? use.memory / node.MemoryBytes : null, node.MemoryBytes ? reserved.memory / node.MemoryBytes : 0));
+    fill(
+      this.bars,
+      bar("CPU", use?.cpu, node.NanoCPUs ? reserved.cpus / node.NanoCPUs : 0),
+      bar(
+        "Mem",
+        use && node.MemoryBytes ? use.memory / node.MemoryBytes : null,
+        node.MemoryBytes ? reserved.memory / node.MemoryBytes : 0,
+      ),
+    );
   }
 }
 
@@ -209,6 +263,11 @@ function bar(name, used, reserved) {
   return el("span.bar", { title: `${name}: ${words}` }, el("small", null, name), track);
 }
 
-export const legend = () => el("ul.legend", { "aria-label": "Legend" },
-  Object.entries(KINDS).map(([kind, words]) => el("li", null, mark(kind), words)),
-  el("li.bars-only", null, meter(1), "used"), el("li.bars-only", null, el("span.track", null, el("i.whole")), "reserved"));
+export const legend = () =>
+  el(
+    "ul.legend",
+    { "aria-label": "Legend" },
+    Object.entries(KINDS).map(([kind, words]) => el("li", null, mark(kind), words)),
+    el("li.bars-only", null, meter(1), "used"),
+    el("li.bars-only", null, el("span.track", null, el("i.whole")), "reserved"),
+  );

@@ -35,11 +35,14 @@ export function polled(place, pause, load) {
     timer = setTimeout(() => (document.hidden ? later() : now()), document.hidden ? 500 : pause);
   }
   queueMicrotask(now);
-  return { now, close() {
-    closed = true;
-    stop?.abort();
-    clearTimeout(timer);
-  } };
+  return {
+    now,
+    close() {
+      closed = true;
+      stop?.abort();
+      clearTimeout(timer);
+    },
+  };
 }
 
 /** Ends the parts of a view that is left. A part may be absent. */

@@ -9,7 +9,13 @@ import { timeOf } from "./timeline.js";
 
 const REFRESH_MS = 5000;
 const ENDED = ["complete", "failed", "rejected", "shutdown", "orphaned", "remove"];
-export const MARKS = { running: "running", waiting: "waiting", completed: "done", failed: "failed", stopped: "leaving" };
+export const MARKS = {
+  running: "running",
+  waiting: "waiting",
+  completed: "done",
+  failed: "failed",
+  stopped: "leaving",
+};
 
 /** The newest first. Each slot counts with its last task, so a retry that succeeds makes up for a failure. */
 export function runsOf(tasks) {
@@ -37,11 +43,21 @@ export function runs(service) {
   const poll = polled(list, REFRESH_MS, async (signal) => {
     const found = runsOf(await get("tasks", { filters: JSON.stringify({ service: [service] }) }, signal));
     const success = found.find((run) => run.result === "completed");
-    fill(list, facts([["Last success", success ? timeOf(success.task.Status.Timestamp) : "none of these runs"]]),
-      table("Runs", ["Started", "Result", "Duration", "Reason"], found.map(({ started, ended, result, task }) => [
-        el("a", { href: `#/task/${task.ID}` }, timeOf(started)), el("span.state", null, mark(MARKS[result]), result),
-        ended ? duration(Math.max(0, Math.round(ended - seconds(started))) * 1e9) : "", task.Status.Err ?? "",
-      ]), { empty: "No run is kept." }));
+    fill(
+      list,
+      facts([["Last success", success ? timeOf(success.task.Status.Timestamp) : "none of these runs"]]),
+      table(
+        "Runs",
+        ["Started", "Result", "Duration", "Reason"],
+        found.map(({ started, ended, result, task }) => [
+          el("a", { href: `#/task/${task.ID}` }, timeOf(started)),
+          el("span.state", null, mark(MARKS[result]), result),
+          ended ? duration(Math.max(0, Math.round(ended - seconds(started))) * 1e9) : "",
+          task.Status.Err ?? "",
+        ]),
+        { empty: "No run is kept." },
+      ),
+    );
   });
   return { element: section("Runs", list), close: poll.close };
 }

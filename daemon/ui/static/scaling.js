@@ -11,12 +11,19 @@ export async function confirmScaling(spec, count) {
   const binding = refusals.find((refusal) => !refusal.Place);
   if (binding) throw new Error(`Nothing was scaled. ${binding.Text}`);
   const sentences = refusals.flatMap((refusal) => [refusal.Text, ...(refusal.Remedies ?? [])]);
-  return sure(`Scale ${spec.Name}`, sentences.map((text) => el("p", null, `${text}.`)), "Scale without that data");
+  return sure(
+    `Scale ${spec.Name}`,
+    sentences.map((text) => el("p", null, `${text}.`)),
+    "Scale without that data",
+  );
 }
 
 async function fetchRefusals(spec, count) {
   if (count <= (spec.Mode.Replicated?.Replicas ?? 1) || !spec.TaskTemplate.ContainerSpec?.Mounts?.length) return [];
   // The route needs a stack, but the counts may be those of any services.
   const stack = spec.Labels?.["com.docker.stack.namespace"] || spec.Name;
-  return (await change(`swarm/stacks/${encodeURIComponent(stack)}/data-plan`, {}, { Counts: { [spec.Name]: count } })).Refusals ?? [];
+  return (
+    (await change(`swarm/stacks/${encodeURIComponent(stack)}/data-plan`, {}, { Counts: { [spec.Name]: count } }))
+      .Refusals ?? []
+  );
 }

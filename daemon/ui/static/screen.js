@@ -38,11 +38,13 @@ export class Screen {
   write(text) {
     const data = this.rest + text;
     this.rest = "";
-    const pattern = /\x1b(?:\[([?>=]?)([\d;]*)([ -/]*)([@-~])|\][^\x07\x1b]*(?:\x07|\x1b\\)|[()][0-9A-B]|([78cDEHM=>]))|[\s\S]/gu;
+    const pattern =
+      /\x1b(?:\[([?>=]?)([\d;]*)([ -/]*)([@-~])|\][^\x07\x1b]*(?:\x07|\x1b\\)|[()][0-9A-B]|([78cDEHM=>]))|[\s\S]/gu;
     for (const found of data.matchAll(pattern)) {
       const [piece, mark, numbers, , command, single] = found;
       if (piece === "\x1b") {
-        if (data.length - found.index < 64) { // its end has not come yet
+        if (data.length - found.index < 64) {
+          // its end has not come yet
           this.rest = data.slice(found.index);
           return;
         }
@@ -118,28 +120,50 @@ export class Screen {
     const column = Math.min(this.x, this.columns - 1);
     const clamp = (value, most) => Math.max(0, Math.min(value, most));
     if (mark) {
-      if (mark === "?" && (command === "h" || command === "l")) for (const each of numbers) this.#mode(each, command === "h");
+      if (mark === "?" && (command === "h" || command === "l"))
+        for (const each of numbers) this.#mode(each, command === "h");
       return;
     }
     switch (command) {
-      case "A": this.y = clamp(this.y - count, this.rows - 1); break;
-      case "B": case "e": this.y = clamp(this.y + count, this.rows - 1); break;
-      case "C": case "a": this.x = clamp(column + count, this.columns - 1); break;
-      case "D": this.x = clamp(column - count, this.columns - 1); break;
-      case "G": case "`": this.x = clamp(count - 1, this.columns - 1); break;
-      case "d": this.y = clamp(count - 1, this.rows - 1); break;
-      case "H": case "f":
+      case "A":
+        this.y = clamp(this.y - count, this.rows - 1);
+        break;
+      case "B":
+      case "e":
+        this.y = clamp(this.y + count, this.rows - 1);
+        break;
+      case "C":
+      case "a":
+        this.x = clamp(column + count, this.columns - 1);
+        break;
+      case "D":
+        this.x = clamp(column - count, this.columns - 1);
+        break;
+      case "G":
+      case "`":
+        this.x = clamp(count - 1, this.columns - 1);
+        break;
+      case "d":
+        this.y = clamp(count - 1, this.rows - 1);
+        break;
+      case "H":
+      case "f":
         [this.y, this.x] = [clamp(count - 1, this.rows - 1), clamp((numbers[1] || 1) - 1, this.columns - 1)];
         break;
       case "J":
         if (first !== 1) this.#erase(line, first ? 0 : column, this.columns);
         else this.#erase(line, 0, column + 1);
         this.lines.forEach((each, at) => {
-          if (first === 2 || first === 3 || (first === 1 ? at < this.y : at > this.y)) this.#erase(each, 0, this.columns);
+          if (first === 2 || first === 3 || (first === 1 ? at < this.y : at > this.y))
+            this.#erase(each, 0, this.columns);
         });
         break;
-      case "K": this.#erase(line, first ? 0 : column, first === 1 ? column + 1 : this.columns); break;
-      case "X": this.#erase(line, column, column + count); break;
+      case "K":
+        this.#erase(line, first ? 0 : column, first === 1 ? column + 1 : this.columns);
+        break;
+      case "X":
+        this.#erase(line, column, column + count);
+        break;
       case "P":
         line.splice(column, count);
         while (line.length < this.columns) line.push([" ", PLAIN]);
@@ -148,16 +172,31 @@ export class Screen {
         line.splice(column, 0, ...Array.from({ length: Math.min(count, this.columns) }, () => [" ", PLAIN]));
         line.length = this.columns;
         break;
-      case "L": this.#insert(count); break;
-      case "M": this.#remove(count); break;
+      case "L":
+        this.#insert(count);
+        break;
+      case "M":
+        this.#remove(count);
+        break;
       case "r":
-        [this.top, this.bottom] = [clamp(count - 1, this.rows - 1), clamp((numbers[1] || this.rows) - 1, this.rows - 1)];
+        [this.top, this.bottom] = [
+          clamp(count - 1, this.rows - 1),
+          clamp((numbers[1] || this.rows) - 1, this.rows - 1),
+        ];
         [this.x, this.y] = [0, 0];
         break;
-      case "s": this.saved = [this.x, this.y]; break;
-      case "u": [this.x, this.y] = this.saved; break;
-      case "n": if (first === 6) this.answers.push(`\x1b[${this.y + 1};${column + 1}R`); break;
-      case "m": for (const each of numbers) this.#paint(each); break;
+      case "s":
+        this.saved = [this.x, this.y];
+        break;
+      case "u":
+        [this.x, this.y] = this.saved;
+        break;
+      case "n":
+        if (first === 6) this.answers.push(`\x1b[${this.y + 1};${column + 1}R`);
+        break;
+      case "m":
+        for (const each of numbers) this.#paint(each);
+        break;
       default: // programs can do without the rest
     }
   }

@@ -9,14 +9,20 @@ import { spot } from "./polling.js";
 
 /** The names of the secrets for a service's backups and certificates, each also with the prefix of its stack. */
 function secretsNamedBy(labels) {
-  const names = Object.entries(labels).filter(([label]) => label.startsWith("shoal."))
-    .map(([label, value]) => (label === "shoal.backup.secret" ? value : /^(?:secret|dns):(.+)/.exec(value)?.[1])).filter(Boolean);
+  const names = Object.entries(labels)
+    .filter(([label]) => label.startsWith("shoal."))
+    .map(([label, value]) => (label === "shoal.backup.secret" ? value : /^(?:secret|dns):(.+)/.exec(value)?.[1]))
+    .filter(Boolean);
   return names.flatMap((name) => [name, `${labels["com.docker.stack.namespace"]}_${name}`]);
 }
 
 export function payloads({ readOnly }) {
   const [head, list] = [el("div"), el("div")];
-  const kind = el("select", null, ["secret", "config"].map((each) => el("option", { value: each }, each)));
+  const kind = el(
+    "select",
+    null,
+    ["secret", "config"].map((each) => el("option", { value: each }, each)),
+  );
   const name = el("input", { type: "text", required: true, autocomplete: "off" });
   const data = el("textarea", { rows: 5, required: true, spellcheck: "false" });
   const button = el("button", { type: "submit" }, "Create");
@@ -24,32 +30,85 @@ export function payloads({ readOnly }) {
   async function load() {
     const [secrets, configs, services] = await Promise.all(["secrets", "configs", "services"].map((each) => get(each)));
     const users = new Map();
-    for (const { Spec: { Name, Labels = {}, TaskTemplate: { ContainerSpec: container } } } of services) {
-      const mounted = [...(container?.Secrets ?? []), ...(container?.Configs ?? [])].map((used) => used.SecretID ?? used.ConfigID);
+    for (const {
+      Spec: {
+        Name,
+        Labels = {},
+        TaskTemplate: { ContainerSpec: container },
+      },
+    } of services) {
+      const mounted = [...(container?.Secrets ?? []), ...(container?.Configs ?? [])].map(
+        (used) => used.SecretID ?? used.ConfigID,
+      );
       const named = secretsNamedBy(Labels);
-      for (const id of new Set([...mounted, ...secrets.filter((each) => named.includes(each.Spec.Name)).map((each) => each.ID)])) {
+      for (const id of new Set([
+        ...mounted,
+        ...secrets.filter((each) => named.includes(each.Spec.Name)).map((each) => each.ID),
+      ])) {
         users.set(id, [...(users.get(id) ?? []), Name]);
       }
     }
     const rows = [...secrets.map((each) => ["secret", each]), ...configs.map((each) => ["config", each])];
-    fill(list, table("Secrets and configs", ["Name", "Kind", "Created", "Used by", ""], rows.map(([what, { ID, Spec, CreatedAt }]) => [
-      Spec.Name, what, before(Date.parse(CreatedAt) / 1000), users.get(ID)?.join(", ") ?? "nobody",
-      !readOnly && !users.has(ID) ? removing(Spec.Name, `${what}s/${ID}`, load) : ""]), { empty: "No secrets or configs." }));
+    fill(
+      list,
+      table(
+        "Secrets and configs",
+        ["Name", "Kind", "Created", "Used by", ""],
+        rows.map(([what, { ID, Spec, CreatedAt }]) => [
+          Spec.Name,
+          what,
+          before(Date.parse(CreatedAt) / 1000),
+          users.get(ID)?.join(", ") ?? "nobody",
+          !readOnly && !users.has(ID) ? removing(Spec.Name, `${what}s/${ID}`, load) : "",
+        ]),
+        { empty: "No secrets or configs." },
+      ),
+    );
   }
 
   async function make() {
     const bytes = new TextEncoder().encode(data.value);
-    await change(`${kind.value}s/create`, {}, { Name: name.value, Data: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")) });
+    await change(
+      `${kind.value}s/create`,
+      {},
+      { Name: name.value, Data: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")) },
+    );
     [name.value, data.value] = ["", ""];
     await load();
   }
 
-  fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Secrets and configs"), el("h1", null, "Secrets and configs"));
+  fill(
+    head,
+    el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Secrets and configs"),
+    el("h1", null, "Secrets and configs"),
+  );
   spot(head, load);
-  return { title: "Secrets and configs", close() {}, update() {}, element: el("div.detail", null, head, section("Secrets and configs", list),
-    !readOnly && section("New secret or config", el("form.create", { submit: (event) => {
-      event.preventDefault();
-      doing(button, make);
-    } }, el("label", null, el("span", null, "Kind"), kind), el("label", null, el("span", null, "Name"), name),
-    el("label", null, el("span", null, "Content"), data), button))) };
+  return {
+    title: "Secrets and configs",
+    close() {},
+    update() {},
+    element: el(
+      "div.detail",
+      null,
+      head,
+      section("Secrets and configs", list),
+      !readOnly &&
+        section(
+          "New secret or config",
+          el(
+            "form.create",
+            {
+              submit: (event) => {
+                event.preventDefault();
+                doing(button, make);
+              },
+            },
+            el("label", null, el("span", null, "Kind"), kind),
+            el("label", null, el("span", null, "Name"), name),
+            el("label", null, el("span", null, "Content"), data),
+            button,
+          ),
+        ),
+    ),
+  };
 }

@@ -11,7 +11,8 @@ import { changeTable, differences } from "./specdiff.js";
 import { isJob, stackLink } from "./stackstate.js";
 
 /** The labels that survive being written as lines. The editor leaves the others as they are. */
-const editable = (labels) => Object.entries(labels ?? {}).filter(([name, value]) => !/[\r\n=]|^\s|\s$|^$/.test(name) && !/[\r\n]|\s$/.test(value));
+const editable = (labels) =>
+  Object.entries(labels ?? {}).filter(([name, value]) => !/[\r\n=]|^\s|\s$|^$/.test(name) && !/[\r\n]|\s$/.test(value));
 
 const countOf = (spec) => spec.Mode.Replicated?.Replicas ?? 0;
 const paragraphs = (kind, texts) => texts.filter(Boolean).map((text) => el(kind, null, text));
@@ -25,7 +26,9 @@ export function describeEndpoints({ Urls, Ports }) {
 function describeCount(row, before, after) {
   const [from, to] = [countOf(before), countOf(after)];
   if (to >= from) return [];
-  return to ? [`${from - to} of its ${from} tasks will be stopped.`] : [`${row.Name} will be down: all its tasks will be stopped.`, describeEndpoints(row)];
+  return to
+    ? [`${from - to} of its ${from} tasks will be stopped.`]
+    : [`${row.Name} will be down: all its tasks will be stopped.`, describeEndpoints(row)];
 }
 
 /** `changed`: is called after each change. */
@@ -33,26 +36,46 @@ export function serviceActions(model, id, changed) {
   const path = `services/${id}`;
   const replicas = el("input", { type: "number", min: 0, max: 100000, required: true });
   const picture = el("input", { type: "text", required: true, spellcheck: "false", autocomplete: "off" });
-  const labels = el("textarea.file", { rows: 6, wrap: "off", spellcheck: "false", placeholder: "name=value, one per line" });
+  const labels = el("textarea.file", {
+    rows: 6,
+    wrap: "off",
+    spellcheck: "false",
+    placeholder: "name=value, one per line",
+  });
   const warnings = el("div");
   let hasPrevious = false;
 
   /** Asks with the managers' plan, which `shoal plan` shows too. Only further tasks need no question. */
   async function confirm(verb, before, after) {
-    if (!await confirmScaling(before, countOf(after))) return false;
+    if (!(await confirmScaling(before, countOf(after)))) return false;
     if (countOf(after) > countOf(before) && differences(before, after).length === 1 && verb === "Scale") return true;
-    const [plan] = await change("swarm/plan", {}, { Changes: [{ Verb: "update", Kind: "services", Ref: id, Body: after }] });
+    const [plan] = await change(
+      "swarm/plan",
+      {},
+      { Changes: [{ Verb: "update", Kind: "services", Ref: id, Body: after }] },
+    );
     if (plan.Error) throw new Error(plan.Error);
-    const effects = [...describeCount(model.services.get(id), before, after), plan.Effect && `${plan.Effect[0].toUpperCase()}${plan.Effect.slice(1)}.`];
-    return sure(`${verb} ${before.Name}`, [paragraphs("p", effects), changeTable(before, after),
-      paragraphs("p.note", [plan.NoNode && `No node could run its tasks: ${plan.NoNode}`, ...plan.Warnings ?? []])], verb);
+    const effects = [
+      ...describeCount(model.services.get(id), before, after),
+      plan.Effect && `${plan.Effect[0].toUpperCase()}${plan.Effect.slice(1)}.`,
+    ];
+    return sure(
+      `${verb} ${before.Name}`,
+      [
+        paragraphs("p", effects),
+        changeTable(before, after),
+        paragraphs("p.note", [plan.NoNode && `No node could run its tasks: ${plan.NoNode}`, ...(plan.Warnings ?? [])]),
+      ],
+      verb,
+    );
   }
 
   /** The version also rises with the service's status, so the spec shows whether the plan still holds. */
   async function send(before, after, query = {}) {
     const now = await get(path);
-    if (differences(before, now.Spec).length) throw new Error(`Nothing was changed: ${before.Name} has changed since its plan was made. Try again.`);
-    const { Warnings } = await change(`${path}/update`, { version: now.Version.Index, ...query }, after) ?? {};
+    if (differences(before, now.Spec).length)
+      throw new Error(`Nothing was changed: ${before.Name} has changed since its plan was made. Try again.`);
+    const { Warnings } = (await change(`${path}/update`, { version: now.Version.Index, ...query }, after)) ?? {};
     fill(warnings, paragraphs("p.note", Warnings ?? []));
     await changed();
     return true;
@@ -62,7 +85,7 @@ export function serviceActions(model, id, changed) {
     const { Spec } = await get(path);
     const wanted = structuredClone(Spec);
     edit(wanted);
-    return await confirm(verb, Spec, wanted) && send(Spec, wanted);
+    return (await confirm(verb, Spec, wanted)) && send(Spec, wanted);
   }
 
   /** A deployment is undone as a whole, because one service alone could return to data that another has taken over. A
@@ -72,7 +95,7 @@ export function serviceActions(model, id, changed) {
     const stack = Spec.Labels?.["com.docker.stack.namespace"];
     const isDeployed = stack && Spec.Labels["com.docker.stack.deployed-by"] && promoting.hidden;
     if (!isDeployed || (await revisionChanges(stack, "present")).some((each) => each.Service === Spec.Name)) {
-      return await confirm("Roll back", Spec, PreviousSpec) && send(Spec, Spec, { rollback: "previous" });
+      return (await confirm("Roll back", Spec, PreviousSpec)) && send(Spec, Spec, { rollback: "previous" });
     }
     const shown = new Promise((resolve) => addEventListener("hashchange", resolve, { once: true }));
     location.hash = stackLink(stack, "deployments");
@@ -82,43 +105,86 @@ export function serviceActions(model, id, changed) {
 
   async function promote() {
     const { Spec, PreviousSpec = Spec } = await get(path);
-    const lines = [el("p", null, "All other tasks will be updated to the canary's version."), changeTable(PreviousSpec, Spec)];
-    return await sure(`Promote ${Spec.Name}`, lines, "Promote") && change(`${path}/promote`);
+    const lines = [
+      el("p", null, "All other tasks will be updated to the canary's version."),
+      changeTable(PreviousSpec, Spec),
+    ];
+    return (await sure(`Promote ${Spec.Name}`, lines, "Promote")) && change(`${path}/promote`);
   }
 
   async function removeService() {
     const [{ Spec }, row] = [await get(path), model.services.get(id)];
-    const data = (Spec.TaskTemplate.ContainerSpec.Mounts ?? []).filter((mount) => mount.Type === "volume" && mount.Source).map((mount) => mount.Source);
-    const lines = paragraphs("p", [`This stops ${plural(model.standing(row).counts.running, "running task")}, and removes the service.`, describeEndpoints(row),
-      data.length > 0 && `These volumes stay, but get no further backups from it: ${data.join(", ")}.`, "Files that its containers have written outside named volumes and directories are lost."]);
-    if (!await sure(`Remove ${Spec.Name}`, lines, "Remove")) return false;
+    const data = (Spec.TaskTemplate.ContainerSpec.Mounts ?? [])
+      .filter((mount) => mount.Type === "volume" && mount.Source)
+      .map((mount) => mount.Source);
+    const lines = paragraphs("p", [
+      `This stops ${plural(model.standing(row).counts.running, "running task")}, and removes the service.`,
+      describeEndpoints(row),
+      data.length > 0 && `These volumes stay, but get no further backups from it: ${data.join(", ")}.`,
+      "Files that its containers have written outside named volumes and directories are lost.",
+    ]);
+    if (!(await sure(`Remove ${Spec.Name}`, lines, "Remove"))) return false;
     await remove(path);
     location.hash = "#/";
     return true;
   }
 
-  const enable = () => { back.disabled = !hasPrevious; };
-  const back = el("button", { type: "button", disabled: true, click: () => doing(back, rollBackService).then(enable) }, "Roll back…");
-  const promoting = el("button.primary", { type: "button", hidden: true, click: () => doing(promoting, promote) }, "Promote…");
+  const enable = () => {
+    back.disabled = !hasPrevious;
+  };
+  const back = el(
+    "button",
+    { type: "button", disabled: true, click: () => doing(back, rollBackService).then(enable) },
+    "Roll back…",
+  );
+  const promoting = el(
+    "button.primary",
+    { type: "button", hidden: true, click: () => doing(promoting, promote) },
+    "Promote…",
+  );
   const removal = el("button", { type: "button", click: () => doing(removal, removeService) }, "Remove…");
   let restartVerb = "";
-  const anew = el("button", { type: "button", click: () => doing(anew, () => update(restartVerb, (wanted) => {
-    wanted.TaskTemplate.ForceUpdate = (wanted.TaskTemplate.ForceUpdate ?? 0) + 1;
-  })) });
-  const scaling = field("Tasks", replicas, "Scale", () => update("Scale", (wanted) => { wanted.Mode.Replicated.Replicas = Number(replicas.value); }));
-  const updating = field("Image", picture, "Update…", () => update("Update", (wanted) => { wanted.TaskTemplate.ContainerSpec.Image = picture.value.trim(); }));
+  const anew = el("button", {
+    type: "button",
+    click: () =>
+      doing(anew, () =>
+        update(restartVerb, (wanted) => {
+          wanted.TaskTemplate.ForceUpdate = (wanted.TaskTemplate.ForceUpdate ?? 0) + 1;
+        }),
+      ),
+  });
+  const scaling = field("Tasks", replicas, "Scale", () =>
+    update("Scale", (wanted) => {
+      wanted.Mode.Replicated.Replicas = Number(replicas.value);
+    }),
+  );
+  const updating = field("Image", picture, "Update…", () =>
+    update("Update", (wanted) => {
+      wanted.TaskTemplate.ContainerSpec.Image = picture.value.trim();
+    }),
+  );
 
   return {
     element: el("div", null, el("div.actions", null, scaling, updating, promoting, anew, back, removal), warnings),
-    labels: field("Labels of the service", labels, "Save labels…", () => update("Update", (wanted) => {
-      const shown = new Set(editable(wanted.Labels).map(([name]) => name));
-      wanted.Labels = { ...Object.fromEntries(Object.entries(wanted.Labels ?? {}).filter(([name]) => !shown.has(name))), ...labelsOf(labels.value) };
-    })),
+    labels: field("Labels of the service", labels, "Save labels…", () =>
+      update("Update", (wanted) => {
+        const shown = new Set(editable(wanted.Labels).map(([name]) => name));
+        wanted.Labels = {
+          ...Object.fromEntries(Object.entries(wanted.Labels ?? {}).filter(([name]) => !shown.has(name))),
+          ...labelsOf(labels.value),
+        };
+      }),
+    ),
     /** With the service's inspection. */
     show({ Spec, PreviousSpec }) {
       present(replicas, Spec.Mode.Replicated?.Replicas ?? "");
       present(picture, image(Spec.TaskTemplate.ContainerSpec.Image));
-      present(labels, editable(Spec.Labels).map(([name, value]) => `${name}=${value}`).join("\n"));
+      present(
+        labels,
+        editable(Spec.Labels)
+          .map(([name, value]) => `${name}=${value}`)
+          .join("\n"),
+      );
       scaling.hidden = !Spec.Mode.Replicated;
       hasPrevious = Boolean(PreviousSpec);
       enable();

@@ -6,14 +6,16 @@ import { bytes, duration, image } from "./format.js";
 /** Settings that are not the same in two specs. */
 export function differences(before, now) {
   const [old, fresh] = [new Map(leaves(before)), new Map(leaves(now))];
-  return [...new Set([...old.keys(), ...fresh.keys()])].filter((path) => old.get(path) !== fresh.get(path))
+  return [...new Set([...old.keys(), ...fresh.keys()])]
+    .filter((path) => old.get(path) !== fresh.get(path))
     .map((path) => [path, inWords(path, old.get(path)), inWords(path, fresh.get(path))]);
 }
 
 /** A setting's value with its unit. */
 function inWords(path, value) {
   if (value === undefined) return "–";
-  if (/(Delay|Monitor|Window|Interval|Timeout|StartPeriod|StopGracePeriod)$/.test(path) && Number(value)) return duration(Number(value));
+  if (/(Delay|Monitor|Window|Interval|Timeout|StartPeriod|StopGracePeriod)$/.test(path) && Number(value))
+    return duration(Number(value));
   if (/Bytes$/.test(path)) return bytes(Number(value));
   return /NanoCPUs$/.test(path) ? `${Number(value) / 1e9} CPUs` : value;
 }
@@ -23,5 +25,13 @@ function* leaves(value, path = "") {
   else for (const [name, each] of Object.entries(value)) yield* leaves(each, path ? `${path}.${name}` : name);
 }
 
-export const changeTable = (from, to) => table("Changes", ["Setting", "Now", "Then"], differences(from, to)
-  .map(([name, ...values]) => [name.replace(/^TaskTemplate\.(ContainerSpec\.)?/, ""), ...values]), { empty: "No setting changes." });
+export const changeTable = (from, to) =>
+  table(
+    "Changes",
+    ["Setting", "Now", "Then"],
+    differences(from, to).map(([name, ...values]) => [
+      name.replace(/^TaskTemplate\.(ContainerSpec\.)?/, ""),
+      ...values,
+    ]),
+    { empty: "No setting changes." },
+  );

@@ -14,7 +14,12 @@ import { stackStatus } from "./stackstatus.js";
 import { stopButtons } from "./stackstop.js";
 
 const HISTORY_MS = 3000;
-const TABS = { "": ["Overview", stackStatus], logs: ["Logs", stackLogs], deployments: ["Deployments", deployments], settings: ["Settings", settings] };
+const TABS = {
+  "": ["Overview", stackStatus],
+  logs: ["Logs", stackLogs],
+  deployments: ["Deployments", deployments],
+  settings: ["Settings", settings],
+};
 const UNFINISHED = { failed: "failed", interrupted: "was interrupted", reverted: "failed, and was undone" };
 
 const path = () => el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Stack");
@@ -22,8 +27,12 @@ const path = () => el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Stac
 export function stack(context, given = "", tab = "", detail = "") {
   if (given) return existing(context, given, Object.hasOwn(TABS, tab) ? tab : "", detail);
   const form = editor(context, "");
-  return { title: "Stack", update() {}, close: form.close,
-    element: el("div.detail", null, el("div", null, path(), el("h1", null, "A new stack")), form.element) };
+  return {
+    title: "Stack",
+    update() {},
+    close: form.close,
+    element: el("div.detail", null, el("div", null, path(), el("h1", null, "A new stack")), form.element),
+  };
 }
 
 function existing(context, name, tab, detail) {
@@ -31,8 +40,13 @@ function existing(context, name, tab, detail) {
   const [verdict, notes, errors] = [el("div", { role: "status" }), el("div"), el("div")];
   const back = el("button", { type: "button", click: () => doing(back, () => rollBack(name)) }, "Roll back…");
   const failure = el("span");
-  const failed = el("div.note.row", { hidden: true }, failure, tab !== "logs" && el("a.button", { href: stackLink(name, "logs") }, "Read the logs"),
-    !readOnly && tab !== "deployments" && back);
+  const failed = el(
+    "div.note.row",
+    { hidden: true },
+    failure,
+    tab !== "logs" && el("a.button", { href: stackLink(name, "logs") }, "Read the logs"),
+    !readOnly && tab !== "deployments" && back,
+  );
   const stops = stopButtons(name);
   const explanation = el("div.failure");
   let history = { Revisions: [] };
@@ -53,21 +67,40 @@ function existing(context, name, tab, detail) {
     const last = history.Revisions.at(-1);
     const isSuspect = last && troubles.some((trouble) => trouble.revision === last.Number);
     failed.hidden = Boolean(history.Lock) || !(UNFINISHED[last?.Result] || isSuspect);
-    back.hidden = !services.length || last?.Result === "reverted" || !history.Revisions.some((each) => !UNFINISHED[each.Result]);
+    back.hidden =
+      !services.length || last?.Result === "reverted" || !history.Revisions.some((each) => !UNFINISHED[each.Result]);
     if (!failed.hidden) {
       const revision = `${last.Number} by ${last.User}, ${before(seconds(last.Time))}`;
-      failure.textContent = UNFINISHED[last.Result] ? `Revision ${revision}, ${UNFINISHED[last.Result]}.` : `A problem began with revision ${revision}.`;
+      failure.textContent = UNFINISHED[last.Result]
+        ? `Revision ${revision}, ${UNFINISHED[last.Result]}.`
+        : `A problem began with revision ${revision}.`;
     }
     fill(explanation, tab === "" && !failed.hidden && failureOf(last));
   }
 
-  const tabs = Object.entries(TABS).filter(([key]) => key !== "settings" || !reader)
+  const tabs = Object.entries(TABS)
+    .filter(([key]) => key !== "settings" || !reader)
     .map(([key, [text]]) => el("a", { href: stackLink(name, key), "aria-current": key === tab && "page" }, text));
   return {
     title: `Stack ${name}`,
-    element: el("div.detail.stackpage", null,
-      el("div", null, path(), el("div.row.title", null, el("h1", null, name), !readOnly && stops.element), verdict, notes, failed, explanation, errors, result.element),
-      el("nav.tabs", { "aria-label": "Stack" }, tabs), view.element),
+    element: el(
+      "div.detail.stackpage",
+      null,
+      el(
+        "div",
+        null,
+        path(),
+        el("div.row.title", null, el("h1", null, name), !readOnly && stops.element),
+        verdict,
+        notes,
+        failed,
+        explanation,
+        errors,
+        result.element,
+      ),
+      el("nav.tabs", { "aria-label": "Stack" }, tabs),
+      view.element,
+    ),
     update(touched) {
       draw();
       view.update?.(touched);

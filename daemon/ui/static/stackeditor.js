@@ -20,8 +20,11 @@ const EXAMPLE = `services:
 
 function describeFile(known, { File, Failed }) {
   if (!known) return "shoal deploy reads this file, with the meaning that it has for docker compose up.";
-  if (File || Failed) return "The file that was last deployed from this page. It does not have later rollbacks, or changes from the command line.";
-  return draftOf(known) ? "No deployment from this page has ended yet." : "This stack was deployed from the command line, so its Compose file is in its project. Change it there.";
+  if (File || Failed)
+    return "The file that was last deployed from this page. It does not have later rollbacks, or changes from the command line.";
+  return draftOf(known)
+    ? "No deployment from this page has ended yet."
+    : "This stack was deployed from the command line, so its Compose file is in its project. Change it there.";
 }
 
 /** `known`: the stack's name; empty for a new one. */
@@ -29,18 +32,50 @@ export function editor({ model, readOnly }, known) {
   let stored = { File: known ? "" : EXAMPLE, Failed: "" };
   const latest = () => stored.Failed || stored.File;
   const [about, notes] = [el("div", null, el("p.quiet", null, "Loading…")), el("div")];
-  const name = el("input", { required: true, pattern: "[A-Za-z0-9][A-Za-z0-9_\\-]*", value: draftOf(known)?.name ?? known, autocomplete: "off", input: edited });
-  const file = el("textarea.file", { rows: 16, spellcheck: "false", "aria-label": "Compose file", wrap: "off", readonly: readOnly, required: true, input: edited });
+  const name = el("input", {
+    required: true,
+    pattern: "[A-Za-z0-9][A-Za-z0-9_\\-]*",
+    value: draftOf(known)?.name ?? known,
+    autocomplete: "off",
+    input: edited,
+  });
+  const file = el("textarea.file", {
+    rows: 16,
+    spellcheck: "false",
+    "aria-label": "Compose file",
+    wrap: "off",
+    readonly: readOnly,
+    required: true,
+    input: edited,
+  });
   file.value = draftOf(known)?.text ?? latest();
   const deploying = el("button.primary", null, "Deploy…");
-  const opening = el("button", { type: "button", hidden: true, click: () => {
-    [opening.hidden, form.hidden] = [true, false];
-    file.focus();
-  } }, "Paste a Compose file…");
-  const form = el("form.stack", { hidden: Boolean(known), submit: (event) => {
-    event.preventDefault();
-    doing(deploying, deploy);
-  } }, !known && el("label", null, el("span", null, "Name"), name), notes, file, !readOnly && deploying);
+  const opening = el(
+    "button",
+    {
+      type: "button",
+      hidden: true,
+      click: () => {
+        [opening.hidden, form.hidden] = [true, false];
+        file.focus();
+      },
+    },
+    "Paste a Compose file…",
+  );
+  const form = el(
+    "form.stack",
+    {
+      hidden: Boolean(known),
+      submit: (event) => {
+        event.preventDefault();
+        doing(deploying, deploy);
+      },
+    },
+    !known && el("label", null, el("span", null, "Name"), name),
+    notes,
+    file,
+    !readOnly && deploying,
+  );
   const result = known ? null : outcome(() => name.value);
 
   function edited() {
@@ -56,15 +91,34 @@ export function editor({ model, readOnly }, known) {
   }
 
   async function replaceWith(text) {
-    if (!draftOf(known) || await sure("Discard your edit", el("p", null, "It has not been deployed, and is stored nowhere else."), "Discard")) show(text);
+    if (
+      !draftOf(known) ||
+      (await sure(
+        "Discard your edit",
+        el("p", null, "It has not been deployed, and is stored nowhere else."),
+        "Discard",
+      ))
+    )
+      show(text);
   }
 
   function drawNotes() {
-    const note = (words, label, text) => el("div.note.row", null, el("span", null, words), label && el("button", { type: "button", click: () => replaceWith(text) }, label));
-    if (draftOf(known)) notes.replaceChildren(note("This is your edit, which has not been deployed.", "Discard it…", latest()));
+    const note = (words, label, text) =>
+      el(
+        "div.note.row",
+        null,
+        el("span", null, words),
+        label && el("button", { type: "button", click: () => replaceWith(text) }, label),
+      );
+    if (draftOf(known))
+      notes.replaceChildren(note("This is your edit, which has not been deployed.", "Discard it…", latest()));
     else if (!stored.Failed || stored.Failed === stored.File) notes.replaceChildren();
-    else if (file.value === stored.Failed) notes.replaceChildren(note("The deployment of this file did not succeed.", stored.File && "Show the last one that did", stored.File));
-    else notes.replaceChildren(note("The deployment of a later file did not succeed.", "Show that file", stored.Failed));
+    else if (file.value === stored.Failed)
+      notes.replaceChildren(
+        note("The deployment of this file did not succeed.", stored.File && "Show the last one that did", stored.File),
+      );
+    else
+      notes.replaceChildren(note("The deployment of a later file did not succeed.", "Show that file", stored.Failed));
   }
 
   /** Reads what the swarm has stored. A draft of the same text is no longer needed. */
@@ -87,9 +141,15 @@ export function editor({ model, readOnly }, known) {
         if (known) drawNotes();
       }
     }
-    const succeeded = await planned(stack, { title: `Deploy ${stack}`, verb: "Deploy", words: ["Deploying…", "Deployed.", "The deployment did not succeed."],
-      note: !known && servicesOf(model, stack).length > 0 && `The stack ${stack} exists already. This file replaces it.`,
-      plan: () => changeStack(stack, "plan", { ...body, WithDigest: true }), run });
+    const succeeded = await planned(stack, {
+      title: `Deploy ${stack}`,
+      verb: "Deploy",
+      words: ["Deploying…", "Deployed.", "The deployment did not succeed."],
+      note:
+        !known && servicesOf(model, stack).length > 0 && `The stack ${stack} exists already. This file replaces it.`,
+      plan: () => changeStack(stack, "plan", { ...body, WithDigest: true }),
+      run,
+    });
     if (succeeded && !known && form.isConnected) location.hash = stackLink(stack);
     return succeeded;
   }
@@ -105,13 +165,26 @@ export function editor({ model, readOnly }, known) {
     opening.hidden = !form.hidden || readOnly || Boolean(refusal);
     deploying.hidden = Boolean(refusal);
     drawNotes();
-    fill(about, el("p.quiet", null, describeFile(known, found)), refusal && !readOnly && el("p.note", null, `${refusal}.`),
-      found.Fallback && !readOnly && el("p.note", null, `${found.Fallback}, so docker stack deploy reads a file here. It does not keep services with their data, and records no history.`));
+    fill(
+      about,
+      el("p.quiet", null, describeFile(known, found)),
+      refusal && !readOnly && el("p.note", null, `${refusal}.`),
+      found.Fallback &&
+        !readOnly &&
+        el(
+          "p.note",
+          null,
+          `${found.Fallback}, so docker stack deploy reads a file here. It does not keep services with their data, and records no history.`,
+        ),
+    );
   });
   return { element: section("Compose file", about, opening, form, result?.element), close: () => result?.close() };
 }
 
 export function settings(context, stack) {
   const form = editor(context, stack);
-  return { element: el("div.detail", null, form.element, !context.readOnly && removal(context, stack)), close: form.close };
+  return {
+    element: el("div.detail", null, form.element, !context.readOnly && removal(context, stack)),
+    close: form.close,
+  };
 }

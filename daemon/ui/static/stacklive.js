@@ -14,7 +14,7 @@ function namesByFile(values) {
   const latest = new Map(values.map((value) => [JSON.stringify([value.File, value.Name]), value]));
   const files = new Map();
   for (const { File: file, Name: name, Data: data } of latest.values()) {
-    if (data != null) files.set(file, [...files.get(file) ?? [], ...(name ? [name] : [])]);
+    if (data != null) files.set(file, [...(files.get(file) ?? []), ...(name ? [name] : [])]);
   }
   return [...files].sort(([one], [other]) => one.localeCompare(other));
 }
@@ -26,7 +26,9 @@ function revisionFacts(stack, revisions) {
   const link = (revision) => el("a", { href: stackLink(stack, "deployments") }, `revision ${revision.Number}`);
   const author = (revision) => [revision.User || "an unknown user", ", ", timeOf(revision.Time), ", ", link(revision)];
   // `shoal env set` makes a revision with the same commit, but its user has not deployed that code.
-  const deployment = revisions.findLast((revision) => DEPLOYED.includes(revision.Result) && !revision.Origin?.ChangedValues?.length);
+  const deployment = revisions.findLast(
+    (revision) => DEPLOYED.includes(revision.Result) && !revision.Origin?.ChangedValues?.length,
+  );
   // A revision that was undone has left nothing behind. Any other later one may have changed some services.
   const later = revisions.findLast((revision) => revision.Number > live.Number && revision.Result !== "reverted");
   const others = Object.entries(live.OtherCommits ?? {}).filter(([, commit]) => commit);
@@ -34,8 +36,16 @@ function revisionFacts(stack, revisions) {
     ["Commit", live.Commit ? [el("code", null, live.Commit), " ", live.Origin?.Subject] : "none is recorded"],
     ["Deployed by", deployment && author(deployment)],
     ["Values changed by", deployment === live ? null : author(live)],
-    ["At other commits", others.length ? others.map(([name, commit]) => el("div", null, `${shortName(stack, name)} `, el("code", null, commit))) : null],
-    ["Services may differ since", later && [link(later), ` (${later.Result === "found" ? "changed by other commands" : later.Result})`]],
+    [
+      "At other commits",
+      others.length
+        ? others.map(([name, commit]) => el("div", null, `${shortName(stack, name)} `, el("code", null, commit)))
+        : null,
+    ],
+    [
+      "Services may differ since",
+      later && [link(later), ` (${later.Result === "found" ? "changed by other commands" : later.Result})`],
+    ],
   ];
 }
 
@@ -53,7 +63,9 @@ export function stackLive({ reader }, stack) {
   function storedValues() {
     if (!history.HasValues) return "none";
     if (reader) return "their names are not shown to readers";
-    return files.map(([file, names]) => el("div", null, el("code", null, file), names.length > 0 && `: ${names.toSorted().join(", ")}`));
+    return files.map(([file, names]) =>
+      el("div", null, el("code", null, file), names.length > 0 && `: ${names.toSorted().join(", ")}`),
+    );
   }
 
   const draw = () => fill(list, facts([...revisionFacts(stack, history.Revisions), ["Stored values", storedValues()]]));

@@ -9,19 +9,37 @@ import { isOfStack } from "./volumes.js";
 export function removal({ model }, stack) {
   async function remove() {
     const { Volumes, Warnings } = await get("swarm/volumes");
-    const volumes = Volumes.filter((volume) => isOfStack(model, volume, stack)).map((volume) => `${volume.Name} on ${volume.Node}`);
-    const data = volumes.length ? `This data stays, but gets no further backups: ${volumes.join(", ")}.` : "No volume of this stack was found.";
+    const volumes = Volumes.filter((volume) => isOfStack(model, volume, stack)).map(
+      (volume) => `${volume.Name} on ${volume.Node}`,
+    );
+    const data = volumes.length
+      ? `This data stays, but gets no further backups: ${volumes.join(", ")}.`
+      : "No volume of this stack was found.";
     const page = location.hash;
-    const succeeded = await planned(stack, { title: `Remove ${stack}`, verb: "Remove", note: [data, ...Warnings].join(" "),
+    const succeeded = await planned(stack, {
+      title: `Remove ${stack}`,
+      verb: "Remove",
+      note: [data, ...Warnings].join(" "),
       words: ["Removing…", "Removed.", "The removal did not succeed."],
-      plan: () => changeStack(stack, "plan-remove"), run: ({ Services }) => changeStack(stack, "remove", { Services }) });
+      plan: () => changeStack(stack, "plan-remove"),
+      run: ({ Services }) => changeStack(stack, "remove", { Services }),
+    });
     if (succeeded) dismiss(stack); // a later stack may have this name
     if (succeeded && location.hash === page) location.hash = "#/";
     return succeeded;
   }
   const button = el("button.danger", { type: "button", click: () => doing(button, remove) }, "Remove the stack…");
-  return el("section.removal", { "aria-label": "Removal" }, el("h2", null, "Removal"),
-    el("p", null, "Removes the stack's services, networks, secrets and configs, and a Compose file that is stored here. ",
-      "Its volumes stay on their nodes, and its backups in their repository. Files that containers have written outside volumes are lost."),
-    el("p.quiet", null, "To delete the volumes too, run ", el("code", null, `shoal rm ${stack} --volumes`), "."), button);
+  return el(
+    "section.removal",
+    { "aria-label": "Removal" },
+    el("h2", null, "Removal"),
+    el(
+      "p",
+      null,
+      "Removes the stack's services, networks, secrets and configs, and a Compose file that is stored here. ",
+      "Its volumes stay on their nodes, and its backups in their repository. Files that containers have written outside volumes are lost.",
+    ),
+    el("p.quiet", null, "To delete the volumes too, run ", el("code", null, `shoal rm ${stack} --volumes`), "."),
+    button,
+  );
 }

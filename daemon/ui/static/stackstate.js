@@ -5,8 +5,10 @@ import { byName } from "./model.js";
 
 export const stackLink = (name, ...rest) => ["#/stack", encodeURIComponent(name), ...rest.filter(Boolean)].join("/");
 
-export const servicesOf = (model, stack) => [...model.services.values()].filter((service) => service.Stack === stack)
-  .sort((one, other) => byName(one.Name, other.Name));
+export const servicesOf = (model, stack) =>
+  [...model.services.values()]
+    .filter((service) => service.Stack === stack)
+    .sort((one, other) => byName(one.Name, other.Name));
 
 /** A service's name in the Compose file. */
 export const shortName = (stack, name) => (name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name);
@@ -16,7 +18,8 @@ export const isJob = (service) => service.Scheduled || service.Mode.endsWith("-j
 /** The problems of these services. One that has a cause elsewhere, such as a node that is down, comes with this cause. */
 function troublesOf(troubles, services) {
   const ids = new Set(services.map((service) => service.ID));
-  return troubles.map((trouble) => ({ ...trouble, consequences: (trouble.consequences ?? []).filter((each) => ids.has(each.id)) }))
+  return troubles
+    .map((trouble) => ({ ...trouble, consequences: (trouble.consequences ?? []).filter((each) => ids.has(each.id)) }))
     .filter((trouble) => ids.has(trouble.id) || trouble.consequences.length > 0);
 }
 
@@ -24,7 +27,10 @@ function troublesOf(troubles, services) {
 export function stackState(model, name, revision = null, all = model.troubles()) {
   const services = servicesOf(model, name);
   const troubles = troublesOf(all, services);
-  const standings = services.filter((service) => !isJob(service)).map((service) => model.standing(service)).filter((each) => !each.over);
+  const standings = services
+    .filter((service) => !isJob(service))
+    .map((service) => model.standing(service))
+    .filter((each) => !each.over);
   const running = standings.reduce((sum, each) => sum + each.counts.running, 0);
   const wanted = standings.reduce((sum, each) => sum + each.wanted, 0);
   const stopped = services.filter((service) => service.Stopped).length;
@@ -41,6 +47,8 @@ export function stackState(model, name, revision = null, all = model.troubles())
     [standings.length && !wanted, "gone", "Stopped"],
     [true, "good", "No problems"],
   ].find(([applies]) => applies);
-  const size = services.length ? `${plural(services.length, "service")}${stopped ? ` (${stopped} stopped)` : ""}, ${running} of ${plural(wanted, "task")} running` : "";
+  const size = services.length
+    ? `${plural(services.length, "service")}${stopped ? ` (${stopped} stopped)` : ""}, ${running} of ${plural(wanted, "task")} running`
+    : "";
   return { services, troubles, tone, words, size };
 }

@@ -7,16 +7,29 @@ import { carryOut, planned } from "./operations.js";
 
 function stop(stack) {
   return planned(stack, {
-    title: `Stop ${stack}`, verb: "Stop", note: "Its data, its counts and its history stay.", words: ["Stopping…", "Stopped.", "The stop did not succeed."],
-    plan: () => changeStack(stack, "plan-stop"), run: ({ Services }) => changeStack(stack, "stop", { Services }),
+    title: `Stop ${stack}`,
+    verb: "Stop",
+    note: "Its data, its counts and its history stay.",
+    words: ["Stopping…", "Stopped.", "The stop did not succeed."],
+    plan: () => changeStack(stack, "plan-stop"),
+    run: ({ Services }) => changeStack(stack, "stop", { Services }),
   });
 }
 
-const start = (stack) => carryOut(stack, ["Starting…", "Started.", "The start did not succeed."], () => changeStack(stack, "start"));
+const start = (stack) =>
+  carryOut(stack, ["Starting…", "Started.", "The start did not succeed."], () => changeStack(stack, "start"));
 
 export function stopButtons(stack) {
-  const stopping = el("button", { type: "button", hidden: true, click: () => doing(stopping, () => stop(stack)) }, "Stop…");
-  const starting = el("button.primary", { type: "button", hidden: true, click: () => doing(starting, () => start(stack)) }, "Start");
+  const stopping = el(
+    "button",
+    { type: "button", hidden: true, click: () => doing(stopping, () => stop(stack)) },
+    "Stop…",
+  );
+  const starting = el(
+    "button.primary",
+    { type: "button", hidden: true, click: () => doing(starting, () => start(stack)) },
+    "Start",
+  );
   return {
     element: el("span.buttons", null, starting, stopping),
     show(services) {

@@ -19,7 +19,8 @@ export function watchVisibility() {
 /** Run `work`, whose signal ends it when the tab is hidden or `closed` is aborted. It starts again when the tab is visible. */
 export async function whileVisible(work, closed = new AbortController().signal) {
   while (true) {
-    while (watched.signal.aborted) await new Promise((go) => document.addEventListener("visibilitychange", go, { once: true }));
+    while (watched.signal.aborted)
+      await new Promise((go) => document.addEventListener("visibilitychange", go, { once: true }));
     closed.throwIfAborted();
     const hidden = watched.signal;
     try {

@@ -36,10 +36,24 @@ export function task(context, id) {
   const nodeLink = (node) => (node ? el("a", { href: `#/node/${node}` }, model.nodes.get(node)?.Name ?? node) : "none");
 
   function heading(serviceId, service, title, state, words, time) {
-    fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / ",
-      el("a", { href: `#/service/${serviceId}` }, service || "Service"), " / Task"), el("h1", null, title),
-    el(`p.verdict${BAD.includes(state) ? ".bad" : ["running", "complete"].includes(state) ? ".good" : ".busy"}`, { role: "status" },
-      el("b", null, state), el("span", null, ENDED.includes(state) ? ["on ", timeOf(time), words && ": "] : "", words)));
+    fill(
+      head,
+      el(
+        "p.path",
+        null,
+        el("a", { href: "#/" }, "Swarm"),
+        " / ",
+        el("a", { href: `#/service/${serviceId}` }, service || "Service"),
+        " / Task",
+      ),
+      el("h1", null, title),
+      el(
+        `p.verdict${BAD.includes(state) ? ".bad" : ["running", "complete"].includes(state) ? ".good" : ".busy"}`,
+        { role: "status" },
+        el("b", null, state),
+        el("span", null, ENDED.includes(state) ? ["on ", timeOf(time), words && ": "] : "", words),
+      ),
+    );
   }
 
   async function loadRemoved() {
@@ -49,7 +63,14 @@ export function task(context, id) {
     showLog("kept", keptLog({ task: id, node: entry?.NodeID ?? "" }));
     if (!entry) return fill(head, el("h1", null, "This task was removed"));
     heading(entry.ID, entry.Name, entry.Text.split(" ")[0], entry.Action, entry.Reason, entry.Time);
-    return fill(about, facts([["Node", nodeLink(entry.NodeID)], ["Exit code", entry.ExitCode || null], ["Task", `${id} (removed)`]]));
+    return fill(
+      about,
+      facts([
+        ["Node", nodeLink(entry.NodeID)],
+        ["Exit code", entry.ExitCode || null],
+        ["Task", `${id} (removed)`],
+      ]),
+    );
   }
 
   async function load() {
@@ -57,14 +78,24 @@ export function task(context, id) {
     if (!found) return loadRemoved();
     const [where, status] = [model.nodes.get(found.NodeID)?.Name ?? found.NodeID, found.Status];
     const [service, container] = [model.services.get(found.ServiceID)?.Name ?? "", status.ContainerStatus?.ContainerID];
-    heading(found.ServiceID, service, `${service}.${found.Slot ?? where}`, status.State, status.Err ?? status.Message ?? "", status.Timestamp);
-    fill(about, facts([
-      ["Node", nodeLink(found.NodeID)],
-      ["Desired state", found.DesiredState],
-      ["Image", image(found.Spec.ContainerSpec?.Image)],
-      ["Exit code", status.ContainerStatus?.ExitCode || null],
-      ["Container", container?.slice(0, 12)],
-    ]));
+    heading(
+      found.ServiceID,
+      service,
+      `${service}.${found.Slot ?? where}`,
+      status.State,
+      status.Err ?? status.Message ?? "",
+      status.Timestamp,
+    );
+    fill(
+      about,
+      facts([
+        ["Node", nodeLink(found.NodeID)],
+        ["Desired state", found.DesiredState],
+        ["Image", image(found.Spec.ContainerSpec?.Image)],
+        ["Exit code", status.ContainerStatus?.ExitCode || null],
+        ["Container", container?.slice(0, 12)],
+      ]),
+    );
     if (ENDED.includes(status.State)) showLog("kept", keptLog({ task: id, node: found.NodeID ?? "" }));
     else showLog(`live on ${found.NodeID}`, taskLog(model, found));
     return showInside(status.State === "running" ? container : "");
@@ -80,7 +111,8 @@ export function task(context, id) {
     },
     update(touched) {
       const known = model.tasks.get(id);
-      if (!removed && (touched.all || (known ? touched.nodes.has(known.node) : touched.services.size))) spot(head, load);
+      if (!removed && (touched.all || (known ? touched.nodes.has(known.node) : touched.services.size)))
+        spot(head, load);
     },
   };
 }

@@ -3,8 +3,15 @@
 import { el } from "./dom.js";
 import { Screen } from "./screen.js";
 
-const KEYS = { Enter: "\r", Backspace: "\x7f", Escape: "\x1b", Delete: "\x1b[3~", PageUp: "\x1b[5~", PageDown: "\x1b[6~",
-  Insert: "\x1b[2~" };
+const KEYS = {
+  Enter: "\r",
+  Backspace: "\x7f",
+  Escape: "\x1b",
+  Delete: "\x1b[3~",
+  PageUp: "\x1b[5~",
+  PageDown: "\x1b[6~",
+  Insert: "\x1b[2~",
+};
 const ARROWS = { ArrowUp: "A", ArrowDown: "B", ArrowRight: "C", ArrowLeft: "D", Home: "H", End: "F" };
 
 /** `place`: `containers/ID` or `tasks/ID`. */
@@ -13,16 +20,32 @@ export function terminal(place) {
   const view = el("pre.screen", { "aria-hidden": "true" });
   // Phones show their keyboard for something to write in; Tab belongs to the shell, so Shift+Tab leaves for the frame, from
   // which both ways are open.
-  const input = el("textarea.keys", { "aria-label": "Terminal: press Shift+Tab to leave", tabindex: -1, autocapitalize: "off", autocomplete: "off",
-    spellcheck: "false", rows: 1 });
+  const input = el("textarea.keys", {
+    "aria-label": "Terminal: press Shift+Tab to leave",
+    tabindex: -1,
+    autocapitalize: "off",
+    autocomplete: "off",
+    spellcheck: "false",
+    rows: 1,
+  });
   const heard = el("div.hidden", { role: "log" });
-  const element = el("div.terminal", { tabindex: 0, role: "group", "aria-label": "Terminal: press Enter to type",
-    click: () => !String(getSelection()) && input.focus(),
-    keydown: (event) => {
-      if (event.target !== element || event.key !== "Enter") return;
-      event.preventDefault();
-      input.focus();
-    } }, view, input, heard);
+  const element = el(
+    "div.terminal",
+    {
+      tabindex: 0,
+      role: "group",
+      "aria-label": "Terminal: press Enter to type",
+      click: () => !String(getSelection()) && input.focus(),
+      keydown: (event) => {
+        if (event.target !== element || event.key !== "Enter") return;
+        event.preventDefault();
+        input.focus();
+      },
+    },
+    view,
+    input,
+    heard,
+  );
   const [encoder, decoder] = [new TextEncoder(), new TextDecoder()];
   let [socket, due] = [null, false];
   const send = (text) => socket?.readyState === WebSocket.OPEN && socket.send(encoder.encode(text));
@@ -32,7 +55,9 @@ export function terminal(place) {
     const atEnd = view.scrollHeight - view.scrollTop - view.clientHeight < 30;
     const rows = [...screen.history, ...screen.lines];
     const cursorRow = screen.history.length + screen.y;
-    view.replaceChildren(...rows.flatMap((line, at) => [...runs(line, at === cursorRow && screen.cursor ? screen.x : -1), "\n"]));
+    view.replaceChildren(
+      ...rows.flatMap((line, at) => [...runs(line, at === cursorRow && screen.cursor ? screen.x : -1), "\n"]),
+    );
     if (atEnd) view.scrollTop = view.scrollHeight;
   }
   function later() {
@@ -105,7 +130,14 @@ export function terminal(place) {
     send(input.value);
     input.value = "";
   });
-  return { element, focus: () => input.focus(), close: () => { sizes.disconnect(); socket?.close(); } };
+  return {
+    element,
+    focus: () => input.focus(),
+    close: () => {
+      sizes.disconnect();
+      socket?.close();
+    },
+  };
 }
 
 /** Neighbours of one style as one element; the cursor by itself. */

@@ -20,7 +20,12 @@ const LISTS = new Map(Object.entries({ host, payloads, volumes, alerts, history:
 const OBJECTS = new Map(Object.entries({ service, node, task, container, stack }));
 
 function notice(title, text) {
-  const element = el("div.stranger", null, el("h1", null, title), el("p", null, text, " ", el("a", { href: "#/" }, "Go to the home page")));
+  const element = el(
+    "div.stranger",
+    null,
+    el("h1", null, title),
+    el("p", null, text, " ", el("a", { href: "#/" }, "Go to the home page")),
+  );
   return { title, element, update() {} };
 }
 

@@ -17,10 +17,15 @@ const share = (progress) => (progress ? `, ${bytes(progress.CopiedBytes)} of ${b
 function status({ Status, Transfer, Backup, Standby }) {
   return [
     Status,
-    Transfer && `${Transfer.Kind} to ${Transfer.Target}: ${Transfer.State}${share(Transfer.Progress)}${Transfer.Message && ` (${Transfer.Message})`}`,
+    Transfer &&
+      `${Transfer.Kind} to ${Transfer.Target}: ${Transfer.State}${share(Transfer.Progress)}${Transfer.Message && ` (${Transfer.Message})`}`,
     Backup?.Running ? `backing up${share(Backup.Progress)}` : Backup?.Error && `backup failed: ${Backup.Error}`,
-    Standby?.Error ? `standby failed: ${Standby.Error}` : Standby?.Progress && `refreshing the standby${share(Standby.Progress)}`,
-  ].filter(Boolean).join("; ");
+    Standby?.Error
+      ? `standby failed: ${Standby.Error}`
+      : Standby?.Progress && `refreshing the standby${share(Standby.Progress)}`,
+  ]
+    .filter(Boolean)
+    .join("; ");
 }
 
 /** The service and the slot's number in `db.1`. */
@@ -31,18 +36,30 @@ function slotOf(text) {
 
 /** Whether the stack has created the volume, or one of its services uses it. */
 export function isOfStack(model, volume, stack) {
-  const users = new Set([...volume.Slots.map((slot) => slotOf(slot).name), ...volume.NamedBy ?? []]);
-  return volume.Stack === stack || [...model.services.values()].some((service) => service.Stack === stack && users.has(service.Name));
+  const users = new Set([...volume.Slots.map((slot) => slotOf(slot).name), ...(volume.NamedBy ?? [])]);
+  return (
+    volume.Stack === stack ||
+    [...model.services.values()].some((service) => service.Stack === stack && users.has(service.Name))
+  );
 }
 
 /** Of a `service`, by its ID, of a `stack`, or else all volumes. */
 export function volumeList({ model, readOnly }, { service = "", stack = "" } = {}) {
   const [list, snapshots, sizes] = [el("div", null, el("p.quiet", null, "Not known yet.")), el("div"), new Map()];
   let [round, isAsked] = [0, false];
-  const measure = el("button.measure", { type: "button", hidden: true, title: "Reads the volumes of all stacks", click() {
-    [isAsked, measure.disabled] = [true, true];
-    poll.now();
-  } }, "Measure sizes");
+  const measure = el(
+    "button.measure",
+    {
+      type: "button",
+      hidden: true,
+      title: "Reads the volumes of all stacks",
+      click() {
+        [isAsked, measure.disabled] = [true, true];
+        poll.now();
+      },
+    },
+    "Measure sizes",
+  );
 
   function user(slot) {
     const found = [...model.services.values()].find((each) => each.Name === slotOf(slot).name);
@@ -50,8 +67,16 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
   }
 
   function action(text, slot, work) {
-    const button = el("button", { type: "button", "data-key": `${text} ${slot}`, "aria-label": `${text} ${slot}`,
-      click: () => doing(button, () => work(slotOf(slot), slot).finally(poll.now)) }, text);
+    const button = el(
+      "button",
+      {
+        type: "button",
+        "data-key": `${text} ${slot}`,
+        "aria-label": `${text} ${slot}`,
+        click: () => doing(button, () => work(slotOf(slot), slot).finally(poll.now)),
+      },
+      text,
+    );
     return button;
   }
 
@@ -59,11 +84,27 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
 
   async function showSnapshots({ name, number }, slot) {
     const found = await change("swarm/volumes/snapshots", {}, { Name: name, Slot: number });
-    fill(snapshots, el("h3", null, `Snapshots of ${slot}`), table("Snapshots", ["Snapshot", "Time", "Volumes", "Size", "Owner", "Warning"],
-      found.toSorted((one, other) => seconds(other.Time) - seconds(one.Time)).map((each) => [el("code", null, each.ID.slice(0, 8)),
-        timeOf(each.Time), each.Volumes.join(", "), each.Size < 0 ? "" : bytes(each.Size), each.Owner, each.Warning]),
-      { empty: "No snapshots." }),
-    found.length > 0 && el("p.quiet", null, "To restore one, see ", el("code", null, "shoal volume restore --help"), "."));
+    fill(
+      snapshots,
+      el("h3", null, `Snapshots of ${slot}`),
+      table(
+        "Snapshots",
+        ["Snapshot", "Time", "Volumes", "Size", "Owner", "Warning"],
+        found
+          .toSorted((one, other) => seconds(other.Time) - seconds(one.Time))
+          .map((each) => [
+            el("code", null, each.ID.slice(0, 8)),
+            timeOf(each.Time),
+            each.Volumes.join(", "),
+            each.Size < 0 ? "" : bytes(each.Size),
+            each.Owner,
+            each.Warning,
+          ]),
+        { empty: "No snapshots." },
+      ),
+      found.length > 0 &&
+        el("p.quiet", null, "To restore one, see ", el("code", null, "shoal volume restore --help"), "."),
+    );
     snapshots.scrollIntoView({ block: "nearest" });
   }
 
@@ -73,10 +114,24 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
     const own = Volumes.filter((each) => each.Slots.includes(slot));
     const targets = own.find((each) => each.MoveTargets?.length)?.MoveTargets ?? [];
     if (!targets.length) throw new Error(`No node can take the volumes of ${slot} now.`);
-    const choice = el("select", null, targets.map((id) => el("option", { value: id }, model.nodes.get(id)?.Name ?? id)));
-    const lines = [el("p", null, `These volumes are copied while their tasks run: ${own.map((each) => each.Name).join(", ")}. Then these tasks are stopped, and start on the other node:`),
-      affected("Tasks", [...new Set(own.flatMap((each) => each.Slots))]), el("label", null, el("span", null, "To node"), choice)];
-    return await sure(`Move ${slot}`, lines, "Move") && change("swarm/volumes/move", {}, { Service: name, Slot: number, Node: choice.value });
+    const choice = el(
+      "select",
+      null,
+      targets.map((id) => el("option", { value: id }, model.nodes.get(id)?.Name ?? id)),
+    );
+    const lines = [
+      el(
+        "p",
+        null,
+        `These volumes are copied while their tasks run: ${own.map((each) => each.Name).join(", ")}. Then these tasks are stopped, and start on the other node:`,
+      ),
+      affected("Tasks", [...new Set(own.flatMap((each) => each.Slots))]),
+      el("label", null, el("span", null, "To node"), choice),
+    ];
+    return (
+      (await sure(`Move ${slot}`, lines, "Move")) &&
+      change("swarm/volumes/move", {}, { Service: name, Slot: number, Node: choice.value })
+    );
   }
 
   /** A volume that several services share is backed up by those with a backup label, and moves with all of them. */
@@ -85,35 +140,67 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
     const first = Slots.find(isNumbered);
     const backedUp = Backup && (Object.keys(Backups).find(isNumbered) ?? first);
     const moved = MoveTargets.length > 0 && first;
-    return (moved || backedUp) && el("span.buttons", null, backedUp && [action("Back up", backedUp, backUp), action("Snapshots", backedUp, showSnapshots)],
-      moved && action("Move…", moved, move));
+    return (
+      (moved || backedUp) &&
+      el(
+        "span.buttons",
+        null,
+        backedUp && [action("Back up", backedUp, backUp), action("Snapshots", backedUp, showSnapshots)],
+        moved && action("Move…", moved, move),
+      )
+    );
   }
 
   const poll = polled(list, REFRESH_MS, async (signal) => {
     // The request of a stack's page measures the volumes of all stacks, so the user has to ask for it.
     const size = stack ? isAsked : round % SIZES_EVERY === 0;
     [round, isAsked] = [round + 1, false];
-    const { Volumes: all, Warnings } = await get("swarm/volumes", { service, size: String(size) }, signal).finally(() => {
-      if (size) measure.disabled = false;
-    });
+    const { Volumes: all, Warnings } = await get("swarm/volumes", { service, size: String(size) }, signal).finally(
+      () => {
+        if (size) measure.disabled = false;
+      },
+    );
     const Volumes = stack ? all.filter((each) => isOfStack(model, each, stack)) : all;
     measure.hidden = !stack || !Volumes.length;
     const key = (each) => `${each.NodeID}/${each.Name}`;
     for (const each of Volumes) if (each.Size >= 0) sizes.set(key(each), each.Size);
-    fill(list, table("Volumes", ["Volume", "Node", "Size", "Service", "Last backup", "Standby", "Status", ""], Volumes.map((each) => [
-      each.Name, el("a", { href: `#/node/${each.NodeID}` }, each.Node), sizes.has(key(each)) ? bytes(sizes.get(key(each))) : "not measured",
-      each.Slots.flatMap((slot, at) => [at > 0 && ", ", user(slot)]),
-      each.Backup ? when(each.Backup.Time) : each.Slots.length ? "no backups" : "",
-      each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",
-      status(each) ? el(each.Backup?.Error || each.Standby?.Error ? "span.problem" : "span", null, status(each)) : "–",
-      !readOnly && buttons(each),
-    ]), { empty: "No volumes." }), ...Warnings.map((text) => el("p.quiet", null, text)));
+    fill(
+      list,
+      table(
+        "Volumes",
+        ["Volume", "Node", "Size", "Service", "Last backup", "Standby", "Status", ""],
+        Volumes.map((each) => [
+          each.Name,
+          el("a", { href: `#/node/${each.NodeID}` }, each.Node),
+          sizes.has(key(each)) ? bytes(sizes.get(key(each))) : "not measured",
+          each.Slots.flatMap((slot, at) => [at > 0 && ", ", user(slot)]),
+          each.Backup ? when(each.Backup.Time) : each.Slots.length ? "no backups" : "",
+          each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",
+          status(each)
+            ? el(each.Backup?.Error || each.Standby?.Error ? "span.problem" : "span", null, status(each))
+            : "–",
+          !readOnly && buttons(each),
+        ]),
+        { empty: "No volumes." },
+      ),
+      ...Warnings.map((text) => el("p.quiet", null, text)),
+    );
   });
   return { element: el("div", null, list, measure, snapshots), close: poll.close };
 }
 
 export function volumes(context) {
   const list = volumeList(context);
-  const head = el("div", null, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Volumes"), el("h1", null, "Volumes"));
-  return { title: "Volumes", element: el("div.detail", null, head, section("All nodes", list.element)), update() {}, close: list.close };
+  const head = el(
+    "div",
+    null,
+    el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Volumes"),
+    el("h1", null, "Volumes"),
+  );
+  return {
+    title: "Volumes",
+    element: el("div.detail", null, head, section("All nodes", list.element)),
+    update() {},
+    close: list.close,
+  };
 }
