@@ -35,6 +35,8 @@ ask("session", {"Key": key})
 body = {"File": sys.argv[3]}
 if sys.argv[2] == "rollback":
     body = {"Confirmed": json.loads(ask("stacks/shop/rollback", {}))["Digest"]}
+if sys.argv[2] == "stop":
+    body = {"Services": json.loads(ask("stacks/shop/plan-stop", {}))["Services"]}
 print(ask(f"stacks/shop/{sys.argv[2]}", body))
 """
 """Its arguments are a link with a key, what to do with the stack shop, and a Compose file."""

@@ -139,6 +139,7 @@ export function editor({ model, readOnly }, known) {
         const found = await readStored(stack).catch(() => null); // the draft stays
         if (known && found) stored = found;
         if (known) drawNotes();
+        else if (file.value !== found?.File) edited(); // a stack that has failed may have no services, and so no link
       }
     }
     const succeeded = await planned(stack, {

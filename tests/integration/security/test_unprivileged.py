@@ -181,6 +181,8 @@ def test_with_compose_the_web_ui_runs_shoal_deploy_without_privileges(monkeypatc
             assert api.ok("GET", "/swarm/stacks/shop/revisions")["Revisions"][0]["User"].startswith("web UI: ")
             assert "shop is deployed" in fetch_output("deploy", "volumes: ['data:/data'], hostname: other")
             assert "shop is back at revision 1" in fetch_output("rollback", "")
+            assert "stopped shop_web" in fetch_output("stop", "")
+            assert "started shop_web" in fetch_output("start", "")
             assert (fetch_output("remove", "").strip(), api.ok("GET", "/services")) == ("", [])
 
 
