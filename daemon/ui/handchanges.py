@@ -12,22 +12,17 @@ from api.types.swarm import ServiceSpec
 
 
 def list_hand_changes(history: StackHistory, *, with_counts: bool = True) -> list[Change]:
-    """A failed deployment may have changed only some services, so the last good revision counts as well."""
-    good = [revision for revision in history.revisions if revision.result.is_good]
-    recorded = [spec for revision in (*history.revisions[-1:], *good[-1:]) for spec in revision.services]
-    changes = []
-    for spec in history.present:
-        found = [_compare(old, spec, with_counts=with_counts) for old in recorded if old.name == spec.name]
-        if found and all(found):
-            changes += found[0]
-    return changes
+    """None after a failure: such a revision has the specs that were planned, and is undone as a whole."""
+    if not history.revisions or not history.revisions[-1].result.is_good:
+        return []
+    recorded = {spec.name: spec for spec in history.revisions[-1].services}
+    known = [spec for spec in history.present if spec.name in recorded]
+    return [change for spec in known for change in _compare(recorded[spec.name], spec, with_counts=with_counts)]
 
 
 def choose_target(history: StackHistory) -> int:
     """The revision for a rollback that names none; 0 lets `shoal rollback` choose. A rollback keeps users' counts."""
-    last = history.revisions[-1] if history.revisions else None
-    is_changed = last is not None and last.result.is_good and list_hand_changes(history, with_counts=False)
-    return last.number if last is not None and is_changed else 0
+    return history.revisions[-1].number if list_hand_changes(history, with_counts=False) else 0
 
 
 def _compare(old: ServiceSpec, now: ServiceSpec, *, with_counts: bool) -> list[Change]:

@@ -84,7 +84,7 @@ async def test_a_long_error_widens_no_page(api, width, tmp_path):
                 "history": "service.create",
                 "alerts": "shop_web is missing",
                 "stack/shop": "Addresses",
-                "stack/shop/logs": "Search earlier lines",
+                "stack/shop/logs": "All services",
                 "stack/shop/deployments": "No deployments are recorded",
                 "stack/shop/settings": "Removal",
                 "volumes": "All nodes",

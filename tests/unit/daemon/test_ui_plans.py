@@ -53,7 +53,7 @@ AUTOSCALED = {"shoal.scale": "1-3 cpu=60%"}
         ([("succeeded", spec("1"))], spec("1", 3), True, 0),
         ([("succeeded", spec("1", **AUTOSCALED))], spec("1", 3, **AUTOSCALED), False, 0),
         ([("succeeded", spec("1")), ("failed", spec("2"))], spec("1"), False, 0),
-        ([("succeeded", spec("1")), ("failed", spec("2"))], spec("3"), True, 0),
+        ([("succeeded", spec("1")), ("failed", spec("2"))], spec("3"), False, 0),
         ([], spec("1"), False, 0),
     ],
     ids=["as deployed", "image", "count", "autoscaler", "not deployed", "after a failure", "no history"],
