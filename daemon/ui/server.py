@@ -241,8 +241,12 @@ class UiServer:
             request[STREAMING] = response
             response.headers.update(request[HEADERS])
             await response.prepare(request)
-            while piece := await line.receive(bytes):
-                await response.write(piece)
+            try:
+                while piece := await line.receive(bytes):
+                    await response.write(piece)
+            except ConnectionError:  # as at a restart of the daemon. The browser must not take the body for complete
+                if request.transport is not None:
+                    request.transport.close()
         return response
 
     def _cookie_name(self, request: web.Request) -> str:
