@@ -19,6 +19,7 @@ nav:
       - guides/deploying.md
       - guides/command-line.md
       - guides/https.md
+      - guides/cdn.md
       - guides/secrets.md
       - guides/schedule.md
       - guides/availability.md
@@ -56,7 +57,6 @@ nav:
           - reference/guarantees.md
           - reference/stability.md
           - reference/differences.md
-          - reference/earlier-releases.md
           - KNOWN-ISSUES.md
           - reference/rare-faults.md
           - SECURITY.md

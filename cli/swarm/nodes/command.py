@@ -12,7 +12,7 @@ from api.rules.pools import CLOUD_POOL
 from api.types.wireguard import PORT, SUBNET
 from cli import output
 from cli.parser import NODE, Parser
-from cli.swarm.nodes import packages, rolling
+from cli.swarm.nodes import contexts, packages, rolling
 from cli.swarm.nodes.add import add
 from cli.swarm.nodes.listing import list_nodes
 from cli.swarm.nodes.remove import remove
@@ -43,6 +43,15 @@ def _build_parser() -> Parser:
     listing.set_defaults(run=list_nodes, timeout=TIMEOUT_S)
     listing.add_argument("--json", action="store_true", help="print JSON, with one object per node")
     listing.add_target()
+    using = commands.add_parser(
+        "use",
+        help="switch the docker context to another manager",
+        description="Switch the docker context to another manager of its swarm, and keep its certificate.",
+        examples=["m2"],
+    )
+    using.set_defaults(run=contexts.use_manager, timeout=TIMEOUT_S)
+    using.add_argument("node", metavar=NODE, help="a manager's name or ID")
+    using.add_target()
     adding = command(
         "add",
         add,
@@ -65,7 +74,7 @@ def _build_parser() -> Parser:
     rebooting = command("reboot", rolling.reboot, "reboot hosts, one at a time", "w1 w2", "--if-required")
     rebooting.add_argument("--if-required", action="store_true", help="only hosts whose installed updates need it")
     rebooting.add_argument(
-        "--ignore-majority", action="store_true", help="even if a replicated service needs its member"
+        "--ignore-majority", action="store_true", help="even if a clustered service needs its member"
     )
     for subcommand in (adding, upgrading):
         subcommand.add_argument("--package", metavar="FILE", help="a Debian package (default: this client's version)")

@@ -81,6 +81,8 @@ def pin(
     if "@" in name:
         return ""
     local = lookups.find_local_image(builds.get(with_default_tag(name), name))
+    if lookups.client.target.is_substitute and with_default_tag(name) not in builds:
+        _refuse_image_of_absent_manager(service, current, local, pull=pull or service.pull)
     if service.build and local is None:
         raise InvalidArgument(
             f"cannot deploy {service.spec.name}: the manager has no image {name}, and this deployment builds none. "
@@ -110,6 +112,21 @@ def pin(
         return f"{service.spec.name}: cannot look up {name}, so each node uses its own copy or pulls: {error.message}"
     _set_image(service, pinned)
     return ""
+
+
+def _refuse_image_of_absent_manager(
+    service: StackService, current: Deployed | None, local: ImageBrief | None, *, pull: bool
+) -> None:
+    """A name that was built or loaded by hand belongs to the context's manager, where it may have got a new build. On
+    the one that stands in, it may be missing, or stand for an old build. Raises InvalidArgument for such a name."""
+    name = service.spec.labels[IMAGE]
+    is_local = service.build or (local is not None and not _digest_of(local, name))
+    was_local = current is not None and IMAGE_ID in current.spec.task_template.container_spec.labels
+    if is_local or (was_local and local is None and not pull):
+        raise InvalidArgument(
+            f"cannot deploy {service.spec.name}: the image {name} of the context's manager is out of reach. Let the "
+            "deployment build it, or choose a manager that has it: shoal node use NODE"
+        )
 
 
 def _check_limit(lookups: ImageLookups, spec: ServiceSpec, image: str) -> None:
