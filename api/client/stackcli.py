@@ -88,7 +88,7 @@ def run_shoal(
     user: int | None,
     cancelled: threading.Event,
 ) -> list[str]:
-    """Run `shoal deploy`, `rollback` or `rm` as `run_docker_stack` runs `docker stack`. Returns its warnings and its
+    """Run a stack command of `shoal` as `run_docker_stack` runs `docker stack`. Returns its warnings and its
     output, as lines. `text` is in `FILE`, and `author` goes into the history. `plan`: see `confirmedplan.VARIABLE`."""
     if user is None:
         command = interpreter.command("cli.__main__", *words, libraries=True)
@@ -144,6 +144,8 @@ def _run_command(
                 if foreign and process.returncode is None:
                     os.killpg(process.pid, signal.SIGKILL)  # with Compose, which may be the one that blocks
                 process.kill()
+    # The writer of the file does not know this directory.
+    output, errors = (text.replace(f"{directory}/", "").replace(directory, ".") for text in (output, errors))
     if process.returncode:
         raise InvalidArgument(errors.strip() or f"{name} exited with {process.returncode}")
     return output, errors

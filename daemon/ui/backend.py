@@ -29,6 +29,7 @@ from base.ipc.socketpairs import PairServer
 from base.supervise import run_alongside
 from daemon.ui import wire
 from daemon.ui.allowed import is_allowed
+from daemon.ui.drain import plan_drain
 from daemon.ui.feed import stream_feed
 from daemon.ui.sessions import Session, Sessions
 from daemon.ui.stacks import StackFile, Stacks
@@ -123,6 +124,8 @@ class UiBackend:
             await self._perform_change(what, _describe_user(request, session), line)
         elif isinstance(what, wire.Call):
             await _run_until_disconnect(line, self._read(what, line))
+        elif isinstance(what, wire.PlanDrain):
+            await _run_until_disconnect(line, _reply_with(line, partial(plan_drain, self._api, what.node_id)))
         elif isinstance(what, wire.Terminal):
             if not is_allowed("GET", f"{what.place}/logs"):
                 raise NotFound(f"invalid terminal target: {what.place}")
@@ -146,18 +149,31 @@ class UiBackend:
             else:
                 log.info("page stack %s rollback=%s", who, name)
                 await _reply_with(line, partial(stacks.roll_back, name, what.revision, what.confirmed, user))
-        elif what.verb == "plan":
+        elif what.verb.startswith("plan"):
             await _run_until_disconnect(line, _reply_with(line, partial(self._plan_stack, what)))
         else:
             log.info("page stack %s %s=%s", who, what.verb, name)
-            if what.verb == "remove":
-                await stacks.remove(name, user, what.services)
-            elif lines := await stacks.deploy(name, StackFile(file=what.file), user, what.confirmed):
+            if lines := await self._change_stack(what, user):
                 await _reply(line, msgspec.json.encode(lines))
-                return
-            await _reply(line, b"", status=204)
+            else:
+                await _reply(line, b"", status=204)
+
+    async def _change_stack(self, what: wire.ChangeStack, user: str) -> list[str]:
+        """Returns the command's output."""
+        if what.verb == "stop":
+            return await self._stacks.stop(what.name, user, what.services or [])
+        if what.verb == "start":
+            return await self._stacks.start(what.name, user)
+        if what.verb == "remove":
+            await self._stacks.remove(what.name, user, what.services)
+            return []
+        return await self._stacks.deploy(what.name, StackFile(file=what.file), user, what.confirmed)
 
     async def _plan_stack(self, what: wire.ChangeStack) -> object:
+        if what.verb == "plan-stop":
+            return await self._stacks.plan_stop(what.name)
+        if what.verb == "plan-remove":
+            return await self._stacks.plan_removal(what.name)
         plan = await self._stacks.plan(what.name, StackFile(file=what.file))
         return plan if what.with_digest else plan.lines
 

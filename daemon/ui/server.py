@@ -111,8 +111,10 @@ class UiServer:
             Route("GET", "/terminal/{kind:containers|tasks}/{id}", self._serve_terminal),
             Route("GET", "/stacks/{name}", self._stack_file),
             Route("POST", "/stacks/{name}/{verb:plan|deploy|remove}", self._serve_stack),
+            Route("POST", "/stacks/{name}/{verb:plan-stop|plan-remove|stop|start}", self._serve_stack),
             Route("GET", "/stacks/{name}/revisions/{number}", self._serve_revision),
             Route("POST", "/stacks/{name}/rollback", self._roll_back),
+            Route("GET", "/nodes/{id}/drain-plan", self._plan_drain),
             *(Route(method, "/api/{path:.+}", self._call_daemon_api) for method in ("GET", "POST", "DELETE")),
         ]
         self.app = App(routes, server_name="Shoal", names=names)
@@ -160,7 +162,7 @@ class UiServer:
         return await self._relay_response(request, wire.ReadStack(request.match_info["name"]))
 
     async def _serve_stack(self, request: web.Request) -> web.StreamResponse:
-        """Plan, deploy or remove a stack."""
+        """Change a stack, or plan that."""
         _check_header(request)
         wanted = await read_json(request, StackBody)
         name, verb = request.match_info["name"], request.match_info["verb"]
@@ -176,6 +178,9 @@ class UiServer:
         wanted = await read_json(request, RollbackBody)
         what = wire.RollBack(request.match_info["name"], wanted.revision, wanted.confirmed)
         return await self._relay_response(request, what)
+
+    async def _plan_drain(self, request: web.Request) -> web.StreamResponse:
+        return await self._relay_response(request, wire.PlanDrain(request.match_info["id"]))
 
     async def _serve_terminal(self, request: web.Request) -> web.StreamResponse:
         """Open a shell in a container of this host, or of a task. A websocket can't have the web UI's header, so the
@@ -236,8 +241,12 @@ class UiServer:
             request[STREAMING] = response
             response.headers.update(request[HEADERS])
             await response.prepare(request)
-            while piece := await line.receive(bytes):
-                await response.write(piece)
+            try:
+                while piece := await line.receive(bytes):
+                    await response.write(piece)
+            except ConnectionError:  # as at a restart of the daemon. The browser must not take the body for complete
+                if request.transport is not None:
+                    request.transport.close()
         return response
 
     def _cookie_name(self, request: web.Request) -> str:

@@ -29,7 +29,9 @@ export function fill(element, ...children) {
 }
 
 function become(old, next) {
-  const keyed = new Map([...old.children].filter((child) => child.dataset.key).map((child) => [child.dataset.key, child]));
+  const keyed = new Map(
+    [...old.children].filter((child) => child.dataset.key).map((child) => [child.dataset.key, child]),
+  );
   let at = old.firstChild;
   for (const child of [...next.childNodes]) {
     const same = child.dataset?.key ? keyed.get(child.dataset.key) : at?.dataset?.key ? null : at;
@@ -57,7 +59,8 @@ function dress(old, next) {
   for (const { name } of [...old.attributes]) if (!next.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of next.attributes) {
     if (old.getAttribute(name) === value) continue;
-    if (name === "style") old.style.cssText = value; // as an attribute, the page's policy forbids it
+    if (name === "style")
+      old.style.cssText = value; // as an attribute, the page's policy forbids it
     else old.setAttribute(name, value);
   }
 }
@@ -69,12 +72,39 @@ export function say(text) {
 
 export function table(caption, heads, rows, { empty = "None." } = {}) {
   if (!rows.length) return el("p.quiet", null, empty);
-  return el("div.scroll", { tabindex: 0, role: "region", "aria-label": caption },
-    el(heads.length > 3 ? "table.wide" : "table", null,
+  return el(
+    "div.scroll",
+    { tabindex: 0, role: "region", "aria-label": caption },
+    el(
+      heads.length > 3 ? "table.wide" : "table",
+      null,
       el("caption.hidden", null, caption),
-      el("thead", null, el("tr", null, heads.map((head) => el("th", { scope: "col" }, head)))),
-      el("tbody", null, rows.map((cells) => el("tr", { "data-key": cells[0].getAttribute?.("href") }, cells.map((cell, at) =>
-        cell instanceof HTMLTableCellElement ? cell : el("td", { "data-label": heads[at] }, cell === "" ? null : cell)))))));
+      el(
+        "thead",
+        null,
+        el(
+          "tr",
+          null,
+          heads.map((head) => el("th", { scope: "col" }, head)),
+        ),
+      ),
+      el(
+        "tbody",
+        null,
+        rows.map((cells) =>
+          el(
+            "tr",
+            { "data-key": cells[0].getAttribute?.("href") },
+            cells.map((cell, at) =>
+              cell instanceof HTMLTableCellElement
+                ? cell
+                : el("td", { "data-label": heads[at] }, cell === "" ? null : cell),
+            ),
+          ),
+        ),
+      ),
+    ),
+  );
 }
 
 /** How much of something there is; `part` of 1. */
@@ -90,44 +120,11 @@ export function section(title, ...children) {
 
 /** A list of names with what they are. */
 export function facts(pairs) {
-  return el("dl.facts", null, pairs.filter(([, value]) => value != null && value !== "").map(([name, value]) =>
-    el("div", null, el("dt", null, name), el("dd", null, value))));
+  return el(
+    "dl.facts",
+    null,
+    pairs
+      .filter(([, value]) => value != null && value !== "")
+      .map(([name, value]) => el("div", null, el("dt", null, name), el("dd", null, value))),
+  );
 }
-
-export function bytes(count) {
-  if (!count) return "0 B";
-  const power = Math.max(0, Math.min(Math.floor(Math.log(count) / Math.log(1000)), 4));
-  const value = count / 1000 ** power;
-  return `${value < 10 && power ? value.toFixed(1) : Math.round(value)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
-}
-
-/** A span of nanoseconds, as people type it: 1m30s. */
-export function duration(span) {
-  const whole = Math.floor(span / 1e9);
-  const parts = [[Math.floor(whole / 3600), "h"], [Math.floor(whole / 60) % 60, "m"], [(whole % 60) + (span % 1e9) / 1e9, "s"]];
-  return parts.filter(([count]) => count).map(([count, unit]) => `${+count.toFixed(3)}${unit}`).join("") || "0s";
-}
-
-/** As `ago`, in a sentence. */
-export const before = (seconds) => (ago(seconds) === "now" ? "just now" : `${ago(seconds)} ago`);
-
-export function ago(seconds, now = Date.now() / 1000) {
-  const passed = Math.max(0, Math.round(now - seconds));
-  for (const [size, name] of [[31557600, "y"], [86400, "d"], [3600, "h"], [60, "min"]]) {
-    if (passed >= size) return `${Math.floor(passed / size)} ${name}`;
-  }
-  return passed < 10 ? "now" : `${passed} s`;
-}
-
-export const seconds = (time) => Date.parse(time) / 1000;
-
-/** The day and the time, in the browser's time zone. Another year than this one is named. */
-export function dateTime(time) {
-  const date = new Date(time * 1000);
-  const year = date.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
-  return `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short", year })} ${date.toLocaleTimeString("en-GB")}`;
-}
-
-const numbers = new Intl.NumberFormat("en");
-export const plural = (count, one, many = `${one}s`) => `${numbers.format(count)} ${count === 1 ? one : many}`;
-export const image = (name) => (name ?? "").replace(/@sha256:[0-9a-f]{64}$/, "").replace(/^sha256:(.{12}).*/, "$1");

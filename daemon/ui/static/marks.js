@@ -42,7 +42,7 @@ export class Marks {
     for (const [kind, part] of Object.entries(parts)) {
       const d = part.join("");
       if (!d && !this.paths[kind]) continue;
-      if (!this.paths[kind]) this.element.append(this.paths[kind] = svg("path", { class: kind }));
+      this.paths[kind] ??= this.element.appendChild(svg("path", { class: kind }));
       if (this.paths[kind].getAttribute("d") !== d) this.paths[kind].setAttribute("d", d);
     }
     this.ringed = parts.fresh.length > 0;
@@ -54,7 +54,9 @@ export class Marks {
   /** The task under the pointer. */
   at(event) {
     const box = this.element.getBoundingClientRect();
-    const [column, row] = [event.clientX - box.left, event.clientY - box.top].map((each) => Math.floor(each / this.cell));
+    const [column, row] = [event.clientX - box.left, event.clientY - box.top].map((each) =>
+      Math.floor(each / this.cell),
+    );
     if (column < 0 || row < 0 || column >= this.columns) return undefined;
     return this.tasks[row * this.columns + column];
   }
