@@ -15,14 +15,13 @@ from msgspec.structs import replace
 from api.errors import NotFound
 from api.rules import accesscontrol, httplabels, secretenv
 from api.rules.origin import inherit_origin
+from api.rules.rollbackdata import with_location_of, with_present_data
 from api.rules.specform import normal_task, without_file_ids
-from api.rules.specparts import constraints_of, with_constraints
-from api.types.labels import AFTER, BACKUP, SCALE, SCHEDULE, VOLUMES
-from api.types.mountsharing import is_anonymous, is_persistent
+from api.types.labels import AFTER, BACKUP, SCALE, SCHEDULE
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import PinnedImage, ServiceSpec
-from api.types.volumelocations import LOCATION_LABEL, NODE_IS
-from cli.swarm.deploy.model import IMAGE_ID, File, mounts_of, written_sources_by_path
+from api.types.volumelocations import LOCATION_LABEL
+from cli.swarm.deploy.model import IMAGE_ID, File, written_sources_by_path
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
 from cli.swarm.deploy.plan.specstack import build_stack, dependencies_of
 from cli.swarm.deploy.selection import select_services
@@ -78,7 +77,7 @@ def _is_same_release(earlier: RevisionView, later: RevisionView) -> bool:
         if keeps_count and spec.mode.name == now.mode.name:
             spec = replace(spec, mode=now.mode)
         if (LOCATION_LABEL in spec.labels) != (LOCATION_LABEL in now.labels):
-            spec = _with_present_data(spec, now)
+            spec = with_present_data(spec, now)
         commit = earlier.commit_of(spec.name)
         if commit and not commit.endswith("+") and commit == later.commit_of(spec.name):
             spec = _with_build_of_other_manager(spec, now)
@@ -316,12 +315,12 @@ class Revert:
             if is_stopped_by_hand and successor is not None and successor.mode.name == spec.mode.name:
                 spec = replace(spec, mode=successor.mode)
             heir = _with_same_data(spec, self._present.specs.values())
-            return spec if heir is None else _with_location_of(spec, heir)
+            return spec if heir is None else with_location_of(spec, heir)
         spec = inherit_origin(spec, now)
         keeps_count = spec.name in self._present.scaled or _COUNTED_BY_THE_SWARM & spec.labels.keys()
         mode = now.mode if keeps_count and now.mode.name == spec.mode.name else spec.mode
         task = replace(spec.task_template, force_update=now.task_template.force_update)
-        return _with_present_data(replace(spec, mode=mode, task_template=task), now)
+        return with_present_data(replace(spec, mode=mode, task_template=task), now)
 
     def _find_successor(self, spec: ServiceSpec) -> ServiceSpec | None:
         """For a service that returns: the one that does its work now, and that the rollback removes."""
@@ -369,37 +368,6 @@ def _with_same_route(spec: ServiceSpec, present: Collection[ServiceSpec]) -> Ser
 def is_migration(spec: ServiceSpec) -> bool:
     """A job that runs when it is deployed."""
     return spec.mode.is_job and SCHEDULE not in spec.labels
-
-
-def _with_present_data(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
-    """The data may have moved since, and the earlier spec may be one that did not keep it."""
-    if VOLUMES not in now.labels:
-        uses_data = LOCATION_LABEL in now.labels and any(map(is_persistent, mounts_of(spec)))
-        return _with_location_of(spec, now) if uses_data else spec
-    task, container = spec.task_template, spec.task_template.container_spec
-    named = {mount.target for mount in container.mounts if mount.source or mount.type != "volume"}
-    reused = {mount.target: mount for mount in now.task_template.container_spec.mounts if is_anonymous(mount)}
-    reused = {target: mount for target, mount in reused.items() if target not in named}
-    mounts = [*(mount for mount in container.mounts if mount.target not in reused), *reused.values()]
-    if not any(map(is_persistent, mounts)):
-        return spec
-    task = replace(task, container_spec=replace(container, mounts=mounts))
-    spec = replace(spec, labels=spec.labels | {VOLUMES: now.labels[VOLUMES]}, task_template=task)
-    spec = _with_location_of(spec, now)
-    # Two tasks must not write to a volume that the earlier spec did not have.
-    return replace(spec, update_config=now.update_config, rollback_config=now.rollback_config) if reused else spec
-
-
-def _with_location_of(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
-    """The earlier spec with the location of the present one, or with its constraint for a node."""
-    constraints = [text for text in constraints_of(spec) if not text.startswith(NODE_IS)]
-    constraints += [text for text in constraints_of(now) if text.startswith(NODE_IS)]
-    if sorted(constraints) != sorted(constraints_of(spec)):
-        spec = with_constraints(spec, constraints)
-    labels = {name: value for name, value in spec.labels.items() if name != LOCATION_LABEL}
-    if LOCATION_LABEL in now.labels:
-        labels[LOCATION_LABEL] = now.labels[LOCATION_LABEL]
-    return replace(spec, labels=labels)
 
 
 def _normalize_template(spec: ServiceSpec) -> object:
