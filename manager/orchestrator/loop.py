@@ -92,9 +92,7 @@ class Orchestrator:
         if plan.follows_progress:
             self._following.add(service_id)
         if plan.service is not None:
-            stored = batch.view.get(Service, service_id)
-            recorded = stored is not None and stored.update_status == plan.service.update_status
-            (batch.put_state if recorded else batch.put)(plan.service)
+            batch.put_state(plan.service)
         for group in plan.groups:
             if batch.full:
                 self._dirty.add(service_id)

@@ -95,6 +95,18 @@ def test_recording_a_home_does_not_fail_a_clients_update(swarm: Scenario) -> Non
         swarm.run(swarm.control.update_service("web", with_replicas(read.spec, 3), read.meta.version))
 
 
+def test_the_progress_of_an_update_does_not_fail_a_clients_update(swarm: Scenario) -> None:
+    swarm.create(spec_of(replicas=2))
+    first = swarm.service("web")
+    swarm.run(swarm.control.update_service("web", with_image(first.spec, "v2"), first.meta.version))
+    read = swarm.service("web")
+    swarm.wait(60)
+    assert swarm.service("web").update_status != read.update_status
+    with pytest.raises(OutOfSequence):
+        swarm.run(swarm.control.update_service("web", with_image(first.spec, "v3"), first.meta.version))
+    swarm.run(swarm.control.update_service("web", with_image(read.spec, "v3"), read.meta.version))
+
+
 def test_a_waiting_task_follows_a_change_from_stay_to_prefer(swarm: Scenario) -> None:
     swarm.create(spec_of(STAY, mount=LOCAL))
     swarm.drain(*swarm.nodes())
