@@ -23,7 +23,6 @@ from manager.data.writers import Writer, keeps_writing, lacks_consent_to_share, 
 from manager.labels import disposable
 from manager.labels.definitions import is_replicated, stays_with_data
 
-_LABEL: Final = f'set the label {SHARE_LABEL}: "true"'
 _KEEP_ONE: Final = "A database needs one replica"
 
 
@@ -131,6 +130,12 @@ def _check_scaled_writers(plan: Plan, service: Planned, places: list[Place], nod
             return
 
 
+def _advise_label(plan: Plan, service: Planned) -> str:
+    if plan.request.counts and not service.record.is_from_file:  # it has no file that could get the label
+        return f"run docker service update --label-add {SHARE_LABEL}=true {service.name}"
+    return f'set the label {SHARE_LABEL}: "true"'
+
+
 def _refuse_second_writer(plan: Plan, service: Planned, place: Place) -> None:
     # The revision of a rollback cannot get the label.
     advice = "deploy that version from a file, and " if plan.request.is_rollback else ""
@@ -138,7 +143,7 @@ def _refuse_second_writer(plan: Plan, service: Planned, place: Place) -> None:
     plan.refuse(
         service,
         RefusalCode.SECOND_WRITER,
-        f"{text}. {_KEEP_ONE}. If the program supports several writers, {advice}{_LABEL}",
+        f"{text}. {_KEEP_ONE}. If the program supports several writers, {advice}{_advise_label(plan, service)}",
     )
 
 
@@ -158,7 +163,7 @@ def _check_other_nodes(plan: Plan, service: Planned, places: list[Place]) -> Non
     text = f"{describe_place(names[0])} is on {plan.node_names(homes)}, and new replicas may run on other nodes"
     sharing = "If the program supports several writers, constrain the service to that node"
     if not may_share(plan, service):
-        sharing += f", and {_LABEL}"
+        sharing += f", and {_advise_label(plan, service)}"
     remedies = [_KEEP_ONE, sharing]
     if not is_path(names[0]):
         remedies.append(f"For a volume per replica, put {SLOT} into its name")

@@ -52,6 +52,16 @@ def test_a_guarded_volume_gets_no_second_writer(labels):
     assert not deploy(swarm, at("v", on=ON_W1, labels=labels | {SHARE_LABEL: "true"}, replicas=2)).refusals
 
 
+@pytest.mark.parametrize("is_from_file", [True, False])
+def test_a_service_without_a_file_is_told_the_command_that_sets_the_label(is_from_file):
+    swarm = running(at("v", on=ON_W1))
+    service = swarm.view.service_named("s_db")
+    swarm.put(replace(service, data=replace(service.data, is_from_file=is_from_file)))
+    text = str(texts(scale(swarm, 2), RefusalCode.SECOND_WRITER))
+    assert SHARE_LABEL in text
+    assert (f"docker service update --label-add {SHARE_LABEL}=true s_db" in text) != is_from_file
+
+
 def test_a_rename_at_scale_0_does_not_make_the_data_new():
     swarm = Swarm()
     swarm.deploy({"pg": at("v", on=ON_W1, labels=MOVE)})
