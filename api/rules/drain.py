@@ -1,4 +1,4 @@
-"""What a drain does to the services without data. `shoal node` and the web UI both show it. Pure."""
+"""What a drain does to a service. `shoal node` and the web UI both show it. Pure."""
 
 from __future__ import annotations
 
@@ -17,3 +17,13 @@ def describe_outage(service: ServiceReport, tasks: Sequence[TaskView], start_fir
         yield f"{service.name} will be down unless another node meets its constraints"
     elif service.id not in start_first:
         yield f"{service.name} will be down while it moves, because its update order is not start-first"
+
+
+def has_data(task: TaskView) -> bool:
+    """Whether it can write to a volume or a host directory, also one that the managers do not track."""
+    return any(
+        mount.get("Type", "volume") in ("volume", "bind")
+        and not mount.get("Source", "").endswith(".sock")
+        and not mount.get("ReadOnly")
+        for mount in task.spec.get("ContainerSpec", {}).get("Mounts") or []
+    )

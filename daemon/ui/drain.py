@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from api.client.aio import AsyncClient
-from api.rules.drain import describe_outage
+from api.rules.drain import describe_outage, has_data
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SpecBody, TaskView
 from api.types.volumelocations import LOCATION_LABEL
@@ -51,6 +51,8 @@ def describe_effect(
         yield f"{until}, because no other node takes tasks"
     elif service.volumes is not None:
         yield f"{stops} unless another node suits it. There it starts without the data that it has here"
+    elif any(map(has_data, tasks)):
+        yield f"{name} moves if another node suits it, and starts without the data that is on this node's disks"
     else:
         start_first = [service.id] if (spec.get("UpdateConfig") or {}).get("Order") == "start-first" else []
         outages = list(describe_outage(service, tasks, start_first)) if here == len(tasks) else []

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.rules.drain import describe_outage
+from api.rules.drain import describe_outage, has_data
 from api.types.labels import SSH
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.servicestatus import ServiceReport
@@ -149,9 +149,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
             service.name
             for service in self._long_running()
             if service.name not in protected and service.mode == "replicated"
-            if any(
-                task.node_id == node.id and any(map(_has_data, _mounts_of(task))) for task in self._tasks_of(service)
-            )
+            if any(task.node_id == node.id and has_data(task) for task in self._tasks_of(service))
         ]
 
     def needs_drain(self, node: NodeView) -> bool:
@@ -182,12 +180,3 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
 
     def _tasks_of(self, service: ServiceReport) -> list[TaskView]:
         return [task for task in self.tasks if task.service_id == service.id]
-
-
-def _mounts_of(task: TaskView) -> list[dict[str, Any]]:
-    return task.spec.get("ContainerSpec", {}).get("Mounts") or []
-
-
-def _has_data(mount: dict[str, Any]) -> bool:
-    is_data = mount.get("Type", "volume") in ("volume", "bind") and not mount.get("Source", "").endswith(".sock")
-    return is_data and not mount.get("ReadOnly")
