@@ -36,11 +36,10 @@ from daemon.ui import handchanges, stackfiles
 
 COMMANDS_MAX = 8
 """Plans, deployments, rollbacks and removals that run at the same time."""
-DOCKER_ATTEMPTS = 5
 DEPLOY = ("deploy", f"--file={FILE}", "--prune", "--no-build", "--no-project-mounts")
 """The web UI builds no images, and the project's directory is a temporary one."""
 WITHOUT_COMPOSE = "Docker Compose 2 is not installed for all users of this host"
-SERVICE_ROLLBACK = ". To undo the update of a service now, open that service and use its Roll back button"
+SERVICE_ROLLBACK = ". To undo the update of a service now, run docker service rollback SERVICE"
 
 T = TypeVar("T")
 
@@ -155,7 +154,8 @@ class Stacks:
         `confirmed`: the digest of the only plan that may be carried out.
 
         Raises InvalidArgument for a file that cannot be stored, or with the CLI's error message; Unavailable if too
-        many commands are running, or if this one does not finish; Conflict as `_fallback_reason`.
+        many commands are running, or if this one does not finish; Conflict as `_fallback_reason`, or if another
+        command changes a service meanwhile.
         """
         stackfiles.check_storable(name, wanted.file)
         if is_fallback := bool(await self._fallback_reason(name)):
@@ -179,16 +179,16 @@ class Stacks:
         return output
 
     def _deploy_with_docker(self, name: str, text: str, cancelled: threading.Event) -> None:
-        """The docker CLI reads all versions first, and gives up if one has risen since. That of a service rises with
-        each step of an update that is still under way. Deploying the same file again does no harm."""
-        for left in reversed(range(DOCKER_ATTEMPTS)):
-            try:
-                run_docker_stack(self._socket, ["deploy", "--prune", "-c", "-", name], text, self._user, cancelled)
-            except InvalidArgument as error:
-                if not left or "update out of sequence" not in error.message:
-                    raise
-            else:
-                return
+        """Raises Conflict. It is not repeated: that could run a job twice, or overwrite another user's change."""
+        try:
+            run_docker_stack(self._socket, ["deploy", "--prune", "-c", "-", name], text, self._user, cancelled)
+        except InvalidArgument as error:
+            if "update out of sequence" not in error.message:
+                raise
+            raise Conflict(
+                f"a service of {name} was changed during the deployment, which may have updated only some services. "
+                f"Deploy again to see what remains\n{error.message}"
+            ) from error
 
     async def _require_plan(self, name: str, text: str, confirmed: str | None) -> None:
         """docker stack deploy takes no lock, so this is the latest possible check. Raises Conflict."""

@@ -39,8 +39,14 @@ def history():
 
 
 @pytest.fixture
-async def writes(tmp_path, history):
-    """The paths of the POST requests to a manager at api.sock, which accepts everything but configs."""
+def refusals():
+    """The manager's errors, by the end of a POST request's path."""
+    return {"/configs/create": "no leader"}
+
+
+@pytest.fixture
+async def writes(tmp_path, history, refusals):
+    """The paths of the POST requests to a manager at api.sock."""
     paths = []
 
     async def handle(request):
@@ -49,8 +55,9 @@ async def writes(tmp_path, history):
             return web.json_response([{"Name": change["Body"]["Name"]} for change in changes])
         if request.method == "POST":
             paths.append(request.path)
-            if request.path.endswith("/configs/create"):
-                return web.json_response({"message": "no leader"}, status=503)
+            for end, message in refusals.items():
+                if request.path.endswith(end):
+                    return web.json_response({"message": message}, status=503)
             return web.json_response({"ID": "1"}, status=201)
         if request.path.endswith("/info"):
             return web.json_response({"Swarm": {"ControlAvailable": True}})
@@ -196,7 +203,7 @@ async def test_docker_stack_deploy_never_replaces_a_stack_of_shoal_deploy(stacks
 
 async def test_a_rollback_and_a_removal_are_refused_during_a_deployment(stacks, writes, history):
     history["Lock"] = {"Holder": "bob@ci", "Since": "", "ExpiresAt": ""}
-    with pytest.raises(Conflict, match=r"nothing was rolled back: bob@ci is deploying shop.*open that service"):
+    with pytest.raises(Conflict, match=r"nothing was rolled back: bob@ci is deploying shop.*docker service rollback"):
         await stacks.roll_back("shop", 0, "0" * 64, "ann")
     with pytest.raises(Conflict, match="nothing was removed: bob@ci is deploying shop"):
         await stacks.remove("shop", "ann")
@@ -210,6 +217,13 @@ async def test_docker_stack_deploy_follows_only_the_confirmed_plan(stacks, write
     assert writes == []
     with pytest.raises(Upstream, match="the stack is deployed"):
         await stacks.deploy("shop", StackFile(file=FILE), "ann", plan.digest)
+
+
+async def test_a_conflict_of_docker_stack_deploy_is_reported_and_not_repeated(stacks, writes, refusals):
+    refusals["/services/create"] = "update out of sequence"
+    with pytest.raises(Conflict, match="a service of shop was changed during the deployment"):
+        await stacks.deploy("shop", StackFile(file=FILE))
+    assert sum(path.endswith("/services/create") for path in writes) == 1
 
 
 async def test_a_revision_is_compared_with_the_last_good_one_without_values(stacks, history):
