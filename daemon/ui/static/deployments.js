@@ -68,10 +68,17 @@ export function deployments(context, stack) {
     { type: "button", hidden: true, click: () => doing(back, () => rollBack(stack)) },
     "Roll back…",
   );
+  const problem = el("div");
   const [data, past] = [volumeList(context, { stack }), timeline({ stack })];
   const entries = new Map(); // by number and time: the numbers begin again when the history is cleared
 
   const isRemoved = () => !servicesOf(model, stack).length; // with the networks and secrets that a rollback needs
+
+  /** The first revision has no earlier one, but a change by hand can be undone. */
+  async function offerUndo() {
+    back.hidden = !(await revisionChanges(stack, "present")).length;
+    fill(problem);
+  }
 
   async function showChanges(place, number) {
     const found = await revisionChanges(stack, number);
@@ -160,6 +167,7 @@ export function deployments(context, stack) {
         "section",
         { "aria-label": "Deployments" },
         el("div.row", null, el("h2", null, "Deployments"), !readOnly && back),
+        problem,
         list,
         none,
       ),
@@ -171,7 +179,8 @@ export function deployments(context, stack) {
       if (wanted.length !== list.children.length || wanted.some((row, at) => list.children[at] !== row))
         list.replaceChildren(...wanted);
       none.hidden = wanted.length > 0;
-      back.hidden = wanted.length < 2 || isRemoved();
+      if (wanted.length === 1 && !readOnly) spot(problem, offerUndo);
+      else back.hidden = !wanted.length || isRemoved();
     },
     close: () => closeAll(data, past),
   };

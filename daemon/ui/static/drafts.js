@@ -11,10 +11,13 @@ function load() {
   }
 }
 
-/** `name` and `text`, by the stack's name; that of a new stack is empty. */
+/** `name` and `text`, by the stack's name; that of a new stack is empty. `isCopy`: it is the file of a new stack. */
 const drafts = new Map(load());
 
 export const draftOf = (stack) => drafts.get(stack);
+
+/** Each text once. */
+export const listDrafts = () => [...new Map([...drafts.values()].map((draft) => [draft.text, draft])).values()];
 
 /** Without a `draft`, the stack has none any more. */
 export function keepDraft(stack, draft = null) {

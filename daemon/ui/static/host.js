@@ -52,6 +52,18 @@ function volumeUsers({ Name, UsageData }, services, containers) {
   return !names.length && UsageData?.RefCount > 0 ? ["a service"] : names;
 }
 
+function describeRemoval({ State, Labels }) {
+  const service = Labels?.["com.docker.swarm.service.name"];
+  return [
+    State === "running" && "It is running, and will be killed.",
+    "Its files will be deleted.",
+    service && `It is a task of the service ${service}.`,
+    service && State === "running" && "The service's restart policy decides whether another task replaces it.",
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
+
 export function host({ model, readOnly, reader }) {
   const events = new Events(model);
   const [head, containers, images, volumes, networks] = Array.from({ length: 5 }, () => el("div"));
@@ -109,10 +121,7 @@ export function host({ model, readOnly, reader }) {
           reader ? "" : bytes(each.SizeRw ?? 0),
           gone(named(each), `containers/${each.Id}`, true, {
             values: { force: "true" },
-            words:
-              each.State === "running"
-                ? "It is running, and will be killed. Its files will be deleted."
-                : "Its files will be deleted.",
+            words: describeRemoval(each),
           }),
         ]),
         { empty: "No containers." },

@@ -1,7 +1,8 @@
 // From the link to the page: a session, the feed, and the view that the address names.
 
 import { askLeader, get, leader, objects, openSession, overdue, Refused, session } from "./api.js";
-import { el } from "./dom.js";
+import { el, section } from "./dom.js";
+import { listDrafts } from "./drafts.js";
 import { seconds } from "./format.js";
 import { clearHeader, drawConnection, drawLinks } from "./header.js";
 import { Model, nothing } from "./model.js";
@@ -99,7 +100,16 @@ function stranger(message) {
   clearHeader();
   content.replaceChildren(
     el("div.stranger", { role: "alert" }, el("h1", null, "Cannot open the web UI"), el("p", null, message)),
+    ...listDrafts().map(showDraft),
   );
+}
+
+/** A new login link may have another port, and so cannot reach this tab's drafts. */
+function showDraft({ name, text }) {
+  const label = `Compose file of ${name || "a new stack"}`;
+  const file = el("textarea.file", { rows: 16, wrap: "off", readonly: true, "aria-label": label });
+  file.value = text;
+  return section(label, el("p", null, "It has not been deployed. Copy it before you close this tab."), file);
 }
 
 const keyInAddress = () => new URLSearchParams(location.hash.slice(1)).get("key");

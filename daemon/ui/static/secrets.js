@@ -48,6 +48,13 @@ export function payloads({ readOnly }) {
         users.set(id, [...(users.get(id) ?? []), Name]);
       }
     }
+    for (const { ID, Spec } of configs) {
+      if (Spec.Labels?.["shoal.stack.file"])
+        users.set(ID, [
+          `the stack ${Spec.Labels["com.docker.stack.namespace"]}, as its Compose file`,
+          ...(users.get(ID) ?? []),
+        ]);
+    }
     const rows = [...secrets.map((each) => ["secret", each]), ...configs.map((each) => ["config", each])];
     fill(
       list,

@@ -1,6 +1,6 @@
 // What a user can do to a service. Whatever may stop a task shows its plan first.
 
-import { change, get, remove, revisionChanges } from "./api.js";
+import { change, get, remove } from "./api.js";
 import { rollBack } from "./deployments.js";
 import { sure } from "./dialogs.js";
 import { el, fill } from "./dom.js";
@@ -88,13 +88,13 @@ export function serviceActions(model, id, changed) {
     return (await confirm(verb, Spec, wanted)) && send(Spec, wanted);
   }
 
-  /** A deployment is undone as a whole, because one service alone could return to data that another has taken over. A
-   * change by hand belongs to no deployment, and a canary ends only by its own rollback. */
+  /** A deployed service is rolled back with its stack, because alone it could return to data that another has taken
+   * over, and its previous spec may differ only by a count or a restart. A canary ends only by its own rollback. */
   async function rollBackService() {
     const { Spec, PreviousSpec = Spec } = await get(path);
     const stack = Spec.Labels?.["com.docker.stack.namespace"];
     const isDeployed = stack && Spec.Labels["com.docker.stack.deployed-by"] && promoting.hidden;
-    if (!isDeployed || (await revisionChanges(stack, "present")).some((each) => each.Service === Spec.Name)) {
+    if (!isDeployed) {
       return (await confirm("Roll back", Spec, PreviousSpec)) && send(Spec, Spec, { rollback: "previous" });
     }
     const shown = new Promise((resolve) => addEventListener("hashchange", resolve, { once: true }));

@@ -8,7 +8,13 @@ export function differences(before, now) {
   const [old, fresh] = [new Map(leaves(before)), new Map(leaves(now))];
   return [...new Set([...old.keys(), ...fresh.keys()])]
     .filter((path) => old.get(path) !== fresh.get(path))
-    .map((path) => [path, inWords(path, old.get(path)), inWords(path, fresh.get(path))]);
+    .map((path) => [path, ...shortened([old.get(path), fresh.get(path)].map((value) => inWords(path, value)))]);
+}
+
+/** Two values in the shortest form in which they differ. The images of a reused tag differ only by their digests. */
+function shortened(values) {
+  const digests = values.map((value) => value.replace(/@sha256:([0-9a-f]{12})[0-9a-f]{52}$/, "@$1"));
+  return [values.map(image), digests].find(([one, other]) => one !== other) ?? values;
 }
 
 /** A setting's value with its unit. */
@@ -21,7 +27,7 @@ function inWords(path, value) {
 }
 
 function* leaves(value, path = "") {
-  if (value === null || typeof value !== "object") yield [path, image(String(value))];
+  if (value === null || typeof value !== "object") yield [path, String(value)];
   else for (const [name, each] of Object.entries(value)) yield* leaves(each, path ? `${path}.${name}` : name);
 }
 

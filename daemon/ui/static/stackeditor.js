@@ -131,8 +131,10 @@ export function editor({ model, readOnly }, known) {
   async function deploy() {
     const [stack, body] = [name.value, { File: file.value }];
     async function run({ Digest }) {
-      // The page of a new stack appears before its deployment ends, and has to have the file too.
-      if (!known && !draftOf(stack)) keepDraft(stack, { name: stack, text: body.File });
+      // The page of a new stack appears before its deployment ends, and has to have the file too. It replaces the
+      // copy of an earlier attempt, but no edit that was made on that page.
+      if (!known && (!draftOf(stack) || draftOf(stack).isCopy))
+        keepDraft(stack, { name: stack, text: body.File, isCopy: true });
       try {
         return await changeStack(stack, "deploy", { ...body, Confirmed: Digest });
       } finally {

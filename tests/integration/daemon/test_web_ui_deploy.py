@@ -9,7 +9,7 @@ import pytest
 
 from lab.paths import TOOLS
 from tests.support.deploy import docker_with_compose
-from tests.support.web_ui import HARM, open_web_ui, swarm_of_one
+from tests.support.web_ui import HARM, create_service, open_web_ui, swarm_of_one
 
 pytestmark = pytest.mark.root
 
@@ -44,6 +44,15 @@ def file_of(names, release=1, **settings):
 
 def container_of(api, name):
     return api.ok("GET", f"/services/{name}")["Spec"]["TaskTemplate"]["ContainerSpec"]
+
+
+def change_service(api, name, *, replicas=1, restarts=0, image=""):
+    service = api.ok("GET", f"/services/{name}")
+    spec = service["Spec"] | {"Mode": {"Replicated": {"Replicas": replicas}}}
+    spec["TaskTemplate"]["ForceUpdate"] = restarts
+    if image:
+        spec["TaskTemplate"]["ContainerSpec"]["Image"] = image
+    api.ok("POST", f"/services/{name}/update", spec, version=service["Version"]["Index"])
 
 
 async def paste(tab, stack, text):
@@ -137,19 +146,69 @@ async def test_a_rollback_after_a_change_by_hand_undoes_only_that_change(api):
         await deploy_again(tab, file_of(["db", "web"], 2))
 
         await change_image()
+        change_service(api, "hand_web", replicas=2)
         await tab.click("button", "Roll back")
-        await tab.until_in("dialog", "Roll back hand_web", without="RELEASE")
+        await tab.until_in("dialog", "hand_web", without="RELEASE")
         await tab.click("dialog button", "Roll back")
-        await tab.until_in("section[aria-label=About] dd", "busybox", without="1.35")
+        await tab.until_in(".outcome", "hand is back at revision 2")
+        await tab.click(".outcome button", "Dismiss")
         assert_second_release()
+        assert api.ok("GET", "/services/hand_web")["Spec"]["Mode"] == {"Replicated": {"Replicas": 2}}
 
         await change_image()
         await tab.go("stack/hand/deployments")
         await tab.click("button", "Roll back")
         await tab.until_in("dialog", "hand_web", without="hand_db")
         await tab.click("dialog button", "Roll back")
-        await tab.until_in(".outcome", "hand is back at revision 2")
+        await tab.until_in(".outcome", "hand is back at revision")
         assert_second_release()
+
+        change_service(api, "hand_web", replicas=1, restarts=1)  # a rollback keeps both, so it undoes the release
+        await tab.go(f"service/{api.ok('GET', '/services/hand_web')['ID']}")
+        await tab.click("button:enabled", "Roll back")
+        await tab.until_in("dialog", "RELEASE")
+        await tab.press("Escape")
+
+
+@pytest.mark.usefixtures("compose")
+async def test_a_change_by_hand_to_the_first_revision_can_be_rolled_back(api):
+    async with open_web_ui(api) as tab:
+        await deploy_new(tab, "first", file_of(["web"]))
+        change_service(api, "first_web", image="busybox:1.35")
+        await tab.go("stack/first/deployments")
+        await tab.click("section[aria-label=Deployments] button", "Roll back")
+        await tab.until_in("dialog", "busybox:1.35")
+        await tab.press("Escape")
+
+        await tab.go("payloads")
+        await tab.until_in("table", "the stack first, as its Compose file", without="Remove")
+    api.ok("DELETE", "/services/first_web")
+
+
+@pytest.mark.usefixtures("no_compose")
+async def test_a_corrected_file_replaces_the_draft_of_a_failed_one(api):
+    async with open_web_ui(api) as tab:
+        await paste(tab, "typo", file_of(["web"]))
+        await tab.until_in("dialog", "Deploy typo")
+        other = create_service(api, "typo_web", "true", Mode={"Replicated": {"Replicas": 0}})  # it takes the name
+        await tab.click("dialog button", "Deploy")
+        await tab.until_in(".outcome", "The deployment did not succeed")
+        api.ok("DELETE", f"/services/{other}")
+        await deploy_new(tab, "typo", file_of(["web"], 2))
+        await tab.click(".tabs a", "Settings")
+        await tab.until_text("The file that was last deployed")
+        assert await tab.run(TEXT) == file_of(["web"], 2)
+    api.ok("DELETE", "/services/typo_web")
+
+
+async def test_a_draft_is_shown_when_the_session_has_ended(api):
+    async with open_web_ui(api) as tab:
+        await tab.go("stack")
+        await tab.fill("textarea", HARM)
+        await tab.call("Network.clearBrowserCookies")
+        await tab.reload()
+        await tab.until_text("Cannot open the web UI")
+        assert await tab.run(TEXT) == HARM
 
 
 @pytest.mark.usefixtures("compose")

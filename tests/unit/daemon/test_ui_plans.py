@@ -37,34 +37,62 @@ def test_the_effect_of_a_drain(labels, report, nodes, is_last, expected):
     assert [expected in line for line in lines] == ([True] if expected else [])
 
 
-def spec(image, replicas=1, **labels):
-    task = {"ContainerSpec": {"Image": image}}
+@pytest.mark.parametrize(
+    ("mount", "expected"),
+    [
+        ({"Source": "/srv/pg"}, "starts without the data"),
+        ({"Source": "/srv/pg", "ReadOnly": True}, "down while it moves"),
+        ({"Source": "/run/app.sock"}, "down while it moves"),
+    ],
+)
+def test_a_drain_names_the_data_of_a_host_directory(mount, expected):
+    report = SimpleNamespace(id="s", name="db", mode="replicated", schedule=None, volumes=None)
+    task = SimpleNamespace(node_id="a", spec={"ContainerSpec": {"Mounts": [{"Type": "bind"} | mount]}})
+    (line,) = describe_effect(report, {}, [task], "a", is_last=False)
+    assert expected in line
+
+
+def spec(image, replicas=1, restarts=0, **labels):
+    mounts = [{"Type": "volume", "Source": "rows", "Target": "/data"}]
+    task = {"ContainerSpec": {"Image": image, "Mounts": mounts}, "ForceUpdate": restarts}
     return {"Name": "web", "Labels": labels, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": replicas}}}
 
 
-AUTOSCALED = {"shoal.scale": "1-3 cpu=60%"}
+def job(image):
+    return spec(image) | {"Mode": {"ReplicatedJob": {}}}
 
 
-@pytest.mark.parametrize(
-    ("revisions", "present", "is_by_hand", "target"),
-    [
-        ([("succeeded", spec("1")), ("succeeded", spec("2"))], spec("2"), False, 0),
-        ([("succeeded", spec("1")), ("succeeded", spec("2"))], spec("3"), True, 2),
-        ([("succeeded", spec("1"))], spec("1", 3), True, 0),
-        ([("succeeded", spec("1", **AUTOSCALED))], spec("1", 3, **AUTOSCALED), False, 0),
-        ([("succeeded", spec("1")), ("failed", spec("2"))], spec("1"), False, 0),
-        ([("succeeded", spec("1")), ("failed", spec("2"))], spec("3"), False, 0),
-        ([], spec("1"), False, 0),
-    ],
-    ids=["as deployed", "image", "count", "autoscaler", "not deployed", "after a failure", "no history"],
-)
-def test_a_change_by_hand_is_told_from_a_deployment(revisions, present, is_by_hand, target):
-    recorded = [
-        {"Number": number, "Time": "2026-01-31T14:00:00Z", "Result": result, "Services": [service]}
-        for number, (result, service) in enumerate(revisions, 1)
-    ]
+def revision(service, result="succeeded", **fields):
+    return {"Time": "2026-01-31T14:00:00Z", "Result": result, "Services": [service], **fields}
+
+
+RELEASES = [revision(spec("1")), revision(spec("2"))]
+ROUTE = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
+TARGETS = {
+    "as deployed": (RELEASES, spec("2"), 0),
+    "image": (RELEASES, spec("3"), 2),
+    "label": (RELEASES, spec("2", team="a"), 2),
+    "count": (RELEASES, spec("2", 3), 0),
+    "restart": (RELEASES, spec("2", restarts=1), 0),
+    "image and count": (RELEASES, spec("3", 3), 2),
+    "backups": (RELEASES, spec("2", **{"shoal.backup": "@daily"}), 0),
+    "volume policy": (RELEASES, spec("2", **{"shoal.volumes": "stay"}), 0),
+    "access rule": ([revision(spec("1", **ROUTE))], spec("1", **ROUTE, **{"shoal.http.allow": "10.0.0.0/8"}), 0),
+    "job": ([revision(job("1"))], job("2"), 0),
+    "ended canary": ([revision(spec("1")), revision(spec("2"), Unpromoted=["web"])], spec("1"), 0),
+    "not deployed": ([*RELEASES, revision(spec("3"), "failed")], spec("2"), 0),
+    "after a failure": ([*RELEASES, revision(spec("3"), "failed")], spec("4"), 0),
+    "reverted": ([*RELEASES, revision(spec("3"), "reverted")], spec("2"), 0),
+    "after a reversion": ([*RELEASES, revision(spec("3"), "reverted")], spec("4"), 2),
+    "no history": ([], spec("1"), 0),
+}
+
+
+@pytest.mark.parametrize(("revisions", "present", "target"), TARGETS.values(), ids=TARGETS)
+def test_a_change_by_hand_is_told_from_a_deployment(revisions, present, target):
+    recorded = [each | {"Number": number} for number, each in enumerate(revisions, 1)]
     history = decoding.from_json(msgspec.json.encode({"Revisions": recorded, "Present": [present]}), StackHistory)
-    assert (bool(list_hand_changes(history)), choose_target(history)) == (is_by_hand, target)
+    assert (bool(list_hand_changes(history)), choose_target(history)) == (bool(target), target)
 
 
 def test_a_plan_does_not_depend_on_the_order_of_the_docker_cli():

@@ -190,6 +190,16 @@ def test_spec_differences_are_shown_with_units() -> None:
     ]
 
 
+def test_a_reused_tag_differs_by_its_digest() -> None:
+    def compare(*images: str) -> Any:
+        return run("specdiff.js", f"return it.differences(...{json.dumps([{'Image': each} for each in images])});")
+
+    old, new = (f"@sha256:{digit * 64}" for digit in "ab")
+    assert compare(f"web:1{old}", f"web:1{new}") == [["Image", f"web:1@{'a' * 12}", f"web:1@{'b' * 12}"]]
+    assert compare(f"web:1{old}", f"web:2{new}") == [["Image", "web:1", "web:2"]]
+    assert compare(f"web:1{old}", f"web:1{old}") == []
+
+
 def test_frames_of_logs_are_put_together() -> None:
     assert run(
         "logtext.js",
