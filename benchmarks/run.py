@@ -42,11 +42,17 @@ def make_parser() -> argparse.ArgumentParser:
     previous = commands.add_parser("previous", help="containers, builds, services and traffic, beside the last release")
     previous.add_argument("--turns", type=positive, default=20, help="of each version (default 20)")
     groups = ["engine", "services", "deployment", "cluster"]
-    previous.add_argument("--parts", nargs="+", choices=[*groups, "proxy", "broken"], default=groups)
+    previous.add_argument(
+        "--parts", nargs="+", choices=[*groups, "proxy", "broken", "unchanged", "prune"], default=groups
+    )
     failover = commands.add_parser("failover", help="from the death of the leader to the next write")
     failover.add_argument("--runs", type=int, default=10, help="deaths per engine (default 10)")
     engines = ["shoald", "dockerd", "dockerd-26", "dockerd-28"]
     failover.add_argument("--engines", nargs="+", choices=engines, default=["shoald", "dockerd-28"])
+    starved = commands.add_parser("starved", help="writes through three managers with a small CPU quota each")
+    starved.add_argument("--engines", nargs="+", choices=engines, default=["shoald", "dockerd-28"])
+    starved.add_argument("--percent", type=float, default=2, help="of a core, for each host (default 2)")
+    starved.add_argument("--seconds", type=positive, default=120, help="of writing, for each engine (default 120)")
     outage = commands.add_parser("outage", help="failed requests at power losses, daemon outages, drains, updates")
     outage.add_argument("--turns", type=int, default=3, help="of each event and engine (default 3)")
     outage.add_argument("--engines", nargs="+", choices=["shoald", "dockerd-28"], default=["shoald", "dockerd-28"])

@@ -18,6 +18,8 @@ from lab.paths import CGROUP, RUN, LabError
 
 V2_LEAF = "system"
 """In v2, a cgroup with children can't have processes. The host's own processes live in this child."""
+CPU_PERIOD_US = 100_000
+"""The kernel's default period of a CPU quota."""
 
 
 @dataclass(frozen=True)
@@ -158,6 +160,17 @@ def remove(lab: str, host: str | None = None, *, timeout_s: float = 10.0) -> Non
             for hierarchy in hierarchies():
                 with contextlib.suppress(OSError):  # another lab uses the directory, or the directory never existed
                     (hierarchy.mount / CGROUP).rmdir()
+
+
+def limit_cpu(lab: str, host: str, percent: float | None) -> None:
+    """Give a host and its containers at most this share of one core. None removes the limit."""
+    quota_us = None if percent is None else round(CPU_PERIOD_US * percent / 100)
+    for hierarchy in hierarchies():
+        directory = hierarchy.mount / CGROUP / lab / host
+        if hierarchy.v2:
+            (directory / "cpu.max").write_text(f"{quota_us or 'max'} {CPU_PERIOD_US}")
+        elif "cpu" in hierarchy.options:
+            (directory / "cpu.cfs_quota_us").write_text(str(quota_us or -1))
 
 
 def processor_s(lab: str, host: str) -> float:

@@ -1,7 +1,8 @@
 """Runs this commit and the last release in turns, and compares them.
 
 Both have default settings, and the same docker CLI and images. They go first alternately.
-Aim: each median is at most 1.05 of the release's, and that of the HTTP proxy at most 1.03.
+Aim: each median is at most 1.05 of the release's, and that of the HTTP proxy at most 1.03. The rows of `cpu` have
+lower aims.
 """
 
 import contextlib
@@ -17,7 +18,7 @@ import pytest
 
 from benchmarks.engine import Client
 from benchmarks.growth import Swarm
-from benchmarks.previous import broken, cluster, deployment, engine, services
+from benchmarks.previous import broken, cluster, cpu, deployment, engine, services
 from benchmarks.results import keep, summary
 from lab import swarm
 from lab.lab import running
@@ -25,7 +26,7 @@ from lab.paths import LabError
 from tests.releases import RELEASES, unpack
 
 AIM = 1.05
-AIMS = {cluster.HTTPS_ROW: 1.03}
+AIMS = {cluster.HTTPS_ROW: 1.03, cpu.CLIENT_ROW: 0.6, cpu.DAEMON_ROW: 0.3, cpu.PRUNE_ROW: 0.5}
 WARM_UP = 2
 THIS = "this commit"
 
@@ -94,6 +95,18 @@ def _deployment(programs: Programs, turns: int, files: Path) -> Rows:
         return _in_turns(sites, lambda site, turn: deployment.update(files, site, program_of[site], turn), turns)
 
 
+def _unchanged(programs: Programs, turns: int, files: Path) -> Rows:
+    with _sites(programs, workers=0) as sites:
+        deploy = {site: partial(cpu.deploy, files, site, programs[version]) for version, site in sites.items()}
+        rows = _in_turns(sites, lambda site, _: {cpu.CLIENT_ROW: deploy[site](cpu.FEW)[0]}, turns)
+        return rows | _in_turns(sites, lambda site, _: {cpu.DAEMON_ROW: deploy[site](cpu.MANY)[1]}, turns)
+
+
+def _prune(programs: Programs, turns: int, files: Path) -> Rows:
+    with _sites(programs, workers=0) as sites:
+        return _in_turns(sites, cpu.prune, turns, warm_up=0)
+
+
 def _broken(programs: Programs, turns: int, files: Path) -> Rows:
     """Its times are waits, which no warm-up changes."""
     with _sites(programs, workers=0) as sites:
@@ -126,6 +139,8 @@ PARTS = {
     "cluster": _cluster,
     "proxy": _proxy,
     "broken": _broken,
+    "unchanged": _unchanged,
+    "prune": _prune,
 }
 
 
