@@ -12,6 +12,8 @@ from api.types.objects import Meta
 from api.types.swarm import Driver
 
 Kind = Literal["secret", "config"]
+DATA_BYTES: Final[dict[Kind, int]] = {"secret": 500 * 1024, "config": 1000 * 1024}
+"""Data is smaller than this."""
 
 
 class DependencySpec(Spec, frozen=True, kw_only=True):

@@ -32,11 +32,12 @@ from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavaila
 from api.rules import confirmedplan, revisiondiff
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
+from api.types.secret import DATA_BYTES
 from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
 from api.types.volumelocations import LOCATION_LABEL
 from base.offload import Pool
-from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
+from manager.controlapi.secrets import NAME_LENGTH_MAX
 
 SOURCE = "shoal.stack.file"
 """Label of the config with a stack's compose file."""

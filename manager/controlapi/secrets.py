@@ -10,7 +10,7 @@ import hmac
 import re
 from collections.abc import Callable, Mapping, Sequence
 from itertools import chain
-from typing import Final, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -20,7 +20,7 @@ from api.rules.references import VERSION_OF, files_of
 from api.rules.specparts import with_container
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
-from api.types.secret import TYPES, Config, DependencySpec, Kind, Secret
+from api.types.secret import DATA_BYTES, TYPES, Config, DependencySpec, Kind, Secret
 from api.types.stacks import StackRevision
 from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
 from api.wire.filters import matches_labels
@@ -35,8 +35,6 @@ from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
 
-DATA_BYTES: Final[dict[Kind, int]] = {"secret": 500 * 1024, "config": 1000 * 1024}
-"""Data is smaller than this."""
 NAME_LENGTH_MAX = 64
 LABEL_BYTES_MAX = 100_000
 assert max(DATA_BYTES.values()) + 2 * LABEL_BYTES_MAX < TRANSACTION_BYTES_MAX

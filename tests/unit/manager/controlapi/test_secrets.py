@@ -14,7 +14,7 @@ from api import errors
 from api.server.routers.secret import to_view
 from api.types.dispatch import AssignmentsMessage
 from api.types.objects import TaskState
-from api.types.secret import Dependency, DependencySpec, Kind, SecretBody
+from api.types.secret import DATA_BYTES, Dependency, DependencySpec, Kind, SecretBody
 from api.types.swarm import (
     ConfigReference,
     ContainerSpec,
@@ -26,7 +26,7 @@ from api.types.swarm import (
 )
 from manager import operations as ops
 from manager.controlapi.featurelevel import check_joiner
-from manager.controlapi.secrets import DATA_BYTES, DependencyMutations, find, select
+from manager.controlapi.secrets import DependencyMutations, find, select
 from manager.dispatcher.chunks import split_message
 from manager.dispatcher.secrets import diff_dependencies, find_needed_dependencies
 from manager.store.store import Store
