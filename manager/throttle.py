@@ -14,6 +14,8 @@ REST: Final = 3
 """Times as long as the work: each loop takes a quarter of a CPU at most."""
 SHORT_S: Final = 0.005
 """Shorter work needs no rest."""
+STEP_TASKS: Final = 500
+"""A loop that has examined so many tasks lets other work run, also if it has changed none of them."""
 
 
 class Throttle:

@@ -21,6 +21,7 @@ from manager.allocator.reuse import NodeProgress, Reuse
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from manager.throttle import Throttle
 
 log = logging.getLogger(__name__)
 
@@ -37,6 +38,7 @@ class Allocator:
         """`progress`: see `Reuse`."""
         self._store = store
         self._progress = progress
+        self._throttle = Throttle()
         self._waiting = False
         uses = sorted(store.view().address_uses.values(), key=lambda use: use.since)
         self._last = {use.network_id: int(IPv4Address(use.address)) for use in uses}
@@ -79,8 +81,15 @@ class Allocator:
 
     async def allocate(self) -> None:
         """Make all allocations possible now."""
-        while await self._store.update(Component.ALLOCATOR, self._allocate_batch):
-            pass
+
+        def step(batch: Batch) -> bool:
+            with self._throttle.work():
+                return self._allocate_batch(batch)
+
+        is_full = True
+        while is_full:
+            is_full = await self._store.update(Component.ALLOCATOR, step)
+            await self._throttle.rest()
 
     def _allocate_batch(self, batch: Batch) -> bool:
         self._starved = False
@@ -100,11 +109,17 @@ class Allocator:
         ingress_id = ingress.id if ingress is not None else ""
         services = self._allocate_services(batch, ingress_id, addresses)
         ready = [task for task in view.tasks_in_state(TaskState.NEW) if task.service_id in services]
+        reasons: dict[tuple[str, int], str] = {}  # the tasks of one version wait for the same network
         for task in ready:
             if batch.full:
                 break
+            version = task.service_id, task.spec_version
+            if task.desired_state <= TaskState.RUNNING and (why := reasons.get(version)):
+                _record_wait_reason(batch, task, why)
+                continue
             with batch.isolate_errors(task.service_id):
-                self._allocate_task(batch, task, services[task.service_id], ingress_id, addresses)
+                if why := self._allocate_task(batch, task, services[task.service_id], ingress_id, addresses):
+                    reasons[version] = why
         for service_id, why in self._lacking.items():
             for task in view.tasks_of_service(service_id):
                 if task.status.state is TaskState.NEW and task.desired_state <= TaskState.RUNNING and not batch.full:
@@ -222,7 +237,8 @@ class Allocator:
             return None
         return msgspec.structs.replace(service, endpoint=with_vips)
 
-    def _allocate_task(self, batch: Batch, task: Task, service: Service, ingress_id: str, addresses: Addresses) -> None:
+    def _allocate_task(self, batch: Batch, task: Task, service: Service, ingress_id: str, addresses: Addresses) -> str:
+        """Returns why the task has to wait; empty if it does not."""
         promoted = service.canary.promoted_spec if service.canary is not None else None
         if promoted is not None and task.spec.networks == promoted.task_template.networks:  # not a canary task
             spec = msgspec.structs.replace(service.spec, task_template=promoted.task_template)
@@ -234,7 +250,7 @@ class Allocator:
         if isinstance(attachments, nets.Exhausted):
             self._starved = True
             _record_wait_reason(batch, task, attachments.message)
-            return
+            return attachments.message
         status = msgspec.structs.replace(
             task.status, state=TaskState.PENDING, timestamp=batch.now, message=PENDING, err=""
         )
@@ -246,6 +262,7 @@ class Allocator:
         ]
         task = msgspec.structs.replace(task, networks=attachments, node_networks=node_networks)
         batch.put(msgspec.structs.replace(task, status=status, endpoint=service.endpoint))
+        return ""
 
 
 def _record_wait_reason(batch: Batch, task: Task, why: str) -> None:

@@ -195,6 +195,8 @@ class Addresses:
         rests while others are free. The map is the caller's, and is changed here. `held`: more used addresses."""
         self._held = held
         self._reuse = reuse
+        self._exhausted: dict[str, Exhausted] = {}
+        """By network. No address becomes free here, so the waiting tasks need not each search for one."""
         self.waiting = False
         """Whether an allocation has failed only because nodes are behind."""
         self._networks = {network.id: network for network in networks if network.allocated}
@@ -251,6 +253,14 @@ class Addresses:
     def allocate(self, network_id: str, *, for_node: bool = False) -> str | Exhausted:
         """A free address with its prefix length; in use from now on. A node's ingress endpoint may get any free
         address, because it accepts no connections from other nodes."""
+        if network_id in self._exhausted and not for_node:
+            return self._exhausted[network_id]
+        address = self._take_free(network_id, for_node=for_node)
+        if isinstance(address, Exhausted):
+            self._exhausted[network_id] = address
+        return address
+
+    def _take_free(self, network_id: str, *, for_node: bool) -> str | Exhausted:
         network = self._networks[network_id]
         used = self._used[network_id]
         unsafe: dict[str, int] = {}

@@ -21,6 +21,7 @@ from manager import operations as ops
 from manager import revisions
 from manager.autoscaler.decide import keep_replica_count
 from manager.controlapi import networks, ports, secrets, validate
+from manager.controlapi.capacity import check_capacity, check_size
 from manager.controlapi.defaults import with_defaults
 from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.hostclaims import check_hosts
@@ -33,8 +34,7 @@ from manager.labels import volumelabels
 from manager.replication.reboots import check_reservation
 from manager.spec.logins import with_login
 from manager.startup.exemptions import record_exemption
-from manager.store.store import SPEC_BYTES_MAX, Batch, Store
-from manager.store.tables import encode
+from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
 from manager.wireguard.plans import check_promotion
@@ -85,6 +85,7 @@ class Mutations:
             if batch.view.service_named(spec.name) is not None:
                 raise Conflict(f"name conflicts with an existing object: service {spec.name} already exists")
             resolved_spec = secrets.with_variables(batch.view, networks.with_networks(batch.view, spec))
+            check_capacity(batch.view, resolved_spec, None)
             networks.check_ingress(batch.view, resolved_spec)
             secrets.check_references(batch.view, resolved_spec)
             ports.check_free(batch.view.all(Service), resolved_spec, "")
@@ -106,6 +107,7 @@ class Mutations:
             if operation.roll_back:
                 _check_service_version(service, operation.version)
                 before = revisions.rolled_back(batch.view, service, batch.now)
+                check_capacity(batch.view, before.spec, service)
                 networks.check_ingress(batch.view, before.spec)
                 secrets.check_references(batch.view, before.spec)
                 check_routes(batch.view, before.spec, service.id, batch.now)
@@ -122,6 +124,7 @@ class Mutations:
             if spec.mode.name != service.spec.mode.name:
                 raise NotSupported("service mode change is not allowed")
             spec = secrets.with_variables(batch.view, networks.with_networks(batch.view, spec))
+            check_capacity(batch.view, spec, service)
             networks.check_ingress(batch.view, spec)
             secrets.check_references(batch.view, spec)
             ports.check_free(batch.view.all(Service), spec, service.id)
@@ -280,10 +283,8 @@ def _get_cluster(view: View) -> Cluster:
 
 def _service_spec(requested: ServiceSpec, name: str, before: ServiceSpec | None = None) -> ServiceSpec:
     """In canonical form, under this name. Raises InvalidArgument."""
-    spec = validate.service_spec(msgspec.structs.replace(requested, name=name), before)
-    if (size := len(encode(spec))) > SPEC_BYTES_MAX:
-        raise InvalidArgument(f"the service's spec is too large ({size} bytes, at most {SPEC_BYTES_MAX})")
-    return spec
+    check_size(requested)  # first, because the other checks take a time that grows with the size
+    return validate.service_spec(msgspec.structs.replace(requested, name=name), before)
 
 
 def _check_service_version(service: Service, named: int) -> None:

@@ -42,7 +42,6 @@ from manager.labels.validate import check_labels
 
 S = TypeVar("S", bound=msgspec.Struct)
 NAME_LENGTH_MAX = 63
-REPLICAS_MAX = 1_000_000
 NANO_CPUS_MIN = 1_000_000
 HEALTH_TIME_MIN_NS = 1_000_000
 MEMORY_BYTES_MIN = 4 * 1024 * 1024
@@ -192,8 +191,6 @@ def _normalize_mode(mode: ServiceMode) -> ServiceMode:
         replicas = 1
     if replicas < 0:
         raise InvalidArgument("Number of replicas must be non-negative")
-    if replicas > REPLICAS_MAX:
-        raise InvalidArgument(f"Number of replicas must be at most {REPLICAS_MAX}")
     return ServiceMode(replicated=ReplicatedService(replicas=replicas))
 
 
@@ -204,8 +201,6 @@ def _normalize_job(job: ReplicatedJob) -> ReplicatedJob:
     for what, count in (("Maximum concurrent", concurrent), ("Total completed", completions)):
         if count < 0:
             raise InvalidArgument(f"{what} jobs must be non-negative")
-        if count > REPLICAS_MAX:
-            raise InvalidArgument(f"{what} jobs must be at most {REPLICAS_MAX}")
     return ReplicatedJob(max_concurrent=concurrent, total_completions=completions)
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from itertools import count
+from itertools import count, islice
 from typing import NamedTuple
 
 from api.types.objects import EvictionCause, Service, Task, TaskState
@@ -30,6 +30,8 @@ from manager.orchestrator.slots import (
     takes_each,
     with_desired_state,
 )
+from manager.spec.capacity import replica_limit
+from manager.store.store import ACTIONS_MAX
 
 
 class RunPlan(NamedTuple):
@@ -93,7 +95,8 @@ def _plan_replicated(
         active = sum(not _is_at_rest(context, slot) for slot in slots.values())
         remaining = (job.max_concurrent or 0) - busy.total() - active
     free = (number for number in count(1) if str(number) not in slots)
-    for _, number in zip(range(missing), free, strict=False):
+    remaining = min(remaining, ACTIONS_MAX)  # the next plan has the rest
+    for number in islice(free, max(min(missing, replica_limit(context.service.spec) - len(slots)), 0)):
         if remaining <= 0:
             break
         if str(number) not in busy:

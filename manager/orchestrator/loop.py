@@ -5,7 +5,7 @@ A service is looked at after a change of itself, its tasks or its nodes, and at 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from msgspec.structs import replace
@@ -27,7 +27,7 @@ from manager.startup.responses import find_changing_service
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from manager.throttle import Throttle
+from manager.throttle import STEP_TASKS, Throttle
 
 PLAN_AGAIN_S = 5
 """A service without a possible plan is looked at again after this time, or after a change."""
@@ -42,7 +42,8 @@ class Orchestrator:
         self._store = store
         self._has_confirmed_tasks = has_confirmed_tasks
         self._awaits_reports_since: dict[str, int] = {}
-        self._dirty: set[str] = set()
+        self._dirty: dict[str, None] = {}
+        """The services to plan, in their turns."""
         self._wake_at: dict[str, int] = {}
         self._following: set[str] = set()
         """Services whose plan depends on the normal progress of their tasks."""
@@ -56,7 +57,7 @@ class Orchestrator:
         async with self._store.watch(("services", "tasks", "nodes")) as watch:
             self.mark_all()
             while True:
-                await self.reconcile()
+                await self.step()
                 batch = await watch.next(self._sleep_s())
                 if batch.rescan:
                     self.mark_all()
@@ -64,26 +65,29 @@ class Orchestrator:
                     self._mark_dirty(change)
                 self._mark_due()
 
-    async def reconcile(self) -> None:
-        """Plan and commit until no service is dirty."""
-        while self._dirty:
+    async def step(self) -> bool:
+        """Plan and commit one transaction. Returns whether services are left."""
+        if self._dirty:
             await self._store.update(Component.ORCHESTRATOR, self._reconcile_batch)
             await self._throttle.rest()
+        return bool(self._dirty)
 
     def _reconcile_batch(self, batch: Batch) -> None:
-        """As many services as fit into a transaction. A service too large for this transaction stays dirty and is
-        planned again."""
+        """As many services as fit into a transaction. A service too large for this transaction is planned again after
+        the others."""
         with self._throttle.work():
             nodes = {node.id: node for node in batch.view.all(Node)}
             if nodes != self._nodes:
                 self._steady.clear()
             self._nodes = nodes
-            while self._dirty and not batch.full:
-                service_id = self._dirty.pop()
+            examined = 0
+            while self._dirty and not batch.full and examined < STEP_TASKS:
+                del self._dirty[service_id := next(iter(self._dirty))]
+                tasks = batch.view.tasks_of_service(service_id)
+                examined += 1 + len(tasks)
                 with batch.isolate_errors(service_id) as outcome:
-                    self._write_plan(service_id, self._plan_service(service_id, batch, nodes), batch)
+                    self._write_plan(service_id, self._plan_service(service_id, tasks, batch, nodes), batch)
                 if outcome.failed:
-                    self._dirty.discard(service_id)
                     self._wake_at[service_id] = batch.now + PLAN_AGAIN_S * NS
 
     def _write_plan(self, service_id: str, plan: ServicePlan, batch: Batch) -> None:
@@ -97,13 +101,13 @@ class Orchestrator:
             (batch.put_state if recorded else batch.put)(plan.service)
         for group in plan.groups:
             if batch.full:
-                self._dirty.add(service_id)
                 break
             for task in group:
                 batch.put(task)
+        if batch.full:
+            self._mark([service_id])
 
-    def _plan_service(self, service_id: str, batch: Batch, nodes: dict[str, Node]) -> ServicePlan:
-        tasks = batch.view.tasks_of_service(service_id)
+    def _plan_service(self, service_id: str, tasks: list[Task], batch: Batch, nodes: dict[str, Node]) -> ServicePlan:
         service = batch.view.get(Service, service_id)
         self._wake_at.pop(service_id, None)
         self._following.discard(service_id)
@@ -133,24 +137,27 @@ class Orchestrator:
 
     def mark_all(self) -> None:
         view = self._store.view()
-        self._dirty.update(service.id for service in view.all(Service))
-        self._dirty.update(task.service_id for task in view.all(Task) if task.service_id)
+        self._mark(service.id for service in view.all(Service))
+        self._mark(task.service_id for task in view.all(Task) if task.service_id)
+
+    def _mark(self, service_ids: Iterable[str]) -> None:
+        self._dirty.update(dict.fromkeys(service_ids))
 
     def _mark_dirty(self, change: Change) -> None:
         if change.table == "services":
-            self._dirty.add(change.id)
+            self._mark([change.id])
         elif change.table == "tasks":
             task = change.new or change.old
             if task.service_id and (is_relevant_task_change(change) or self._is_updating(task.service_id)):
-                self._dirty.add(task.service_id)
+                self._mark([task.service_id])
         elif is_relevant_node_change(change):
             self._mark_node(change.id)
 
     def _mark_node(self, node_id: str) -> None:
         """A node came, went or changed: mark the services with tasks there, and global services."""
         view = self._store.view()
-        self._dirty.update(task.service_id for task in view.tasks_on_node(node_id) if task.service_id)
-        self._dirty.update(service.id for service in view.all(Service) if service.spec.mode.on_each_node)
+        self._mark(task.service_id for task in view.tasks_on_node(node_id) if task.service_id)
+        self._mark(service.id for service in view.all(Service) if service.spec.mode.on_each_node)
 
     def _is_updating(self, service_id: str) -> bool:
         """Whether an update waits for the progress of the service's tasks, or an old task for its successor."""
@@ -163,9 +170,11 @@ class Orchestrator:
 
     def _mark_due(self) -> None:
         now = self._store.clock.now_ns()
-        self._dirty.update(service_id for service_id, when in self._wake_at.items() if when <= now)
+        self._mark(service_id for service_id, when in self._wake_at.items() if when <= now)
 
     def _sleep_s(self) -> float | None:
+        if self._dirty:
+            return 0
         if not self._wake_at:
             return None
         return max(min(self._wake_at.values()) - self._store.clock.now_ns(), 0) / NS

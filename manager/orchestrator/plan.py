@@ -44,10 +44,12 @@ from manager.orchestrator.slots import (
 from manager.orchestrator.updater import UpdatePlan, plan_update
 from manager.replication import scaling
 from manager.spec import updatestatus
+from manager.spec.capacity import replica_limit
 from manager.startup import responses
 from manager.startup.checks import awaits_first_port
 from manager.startup.serving import is_serving
 from manager.startup.versions import record_runs
+from manager.store.store import ACTIONS_MAX
 
 DOWN_FOR_GOOD_NS: Final = 24 * 3600 * NS
 START_WAIT_POLL_NS: Final = NS
@@ -64,6 +66,11 @@ class ServicePlan(msgspec.Struct):
     wake_at: int | None = None
     follows_progress: bool = False
     """Whether the plan depends on the normal progress of tasks, such as a start."""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether it fills a transaction. The remaining slots are left to the next plan."""
+        return len(self.groups) >= ACTIONS_MAX
 
     def add(self, plan: SlotPlan) -> None:
         if plan.puts:
@@ -225,7 +232,8 @@ def _adopt_new_placement(context: Context, task: Task, plan: ServicePlan) -> Tas
 
 def plan_removal(tasks: Sequence[Task]) -> list[list[Task]]:
     """The service is gone: its tasks are to be stopped and forgotten."""
-    return [[with_desired_state(task, TaskState.REMOVE)] for task in tasks if task.desired_state < TaskState.REMOVE]
+    wanted = (task for task in tasks if task.desired_state < TaskState.REMOVE)
+    return [[with_desired_state(task, TaskState.REMOVE)] for task in islice(wanted, ACTIONS_MAX)]
 
 
 def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collection[int], plan: ServicePlan) -> None:
@@ -233,6 +241,8 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
     removals = 1 if not surplus and not steady and _all_await_absent_member(context, slots) else surplus
     if removals > 0:
         for slot in _removal_order(context, slots)[:removals]:
+            if plan.is_full:
+                return
             plan.groups += [[with_desired_state(task, TaskState.REMOVE)] for task in slot.tasks]
             del slots[str(slot.number)]
             surplus -= 1
@@ -240,7 +250,8 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
     taken = {*steady, *(slot.number for slot in slots.values())}
     returning = scaling.return_order(context.service, context.member_sets, taken)
     free = chain(returning, homes.free_numbers(context.service, {*taken, *returning}))
-    wanted = present | {str(number): Slot(number, "", []) for number in islice(free, max(-surplus, 0))}
+    missing = min(-surplus, replica_limit(context.service.spec) - len(taken), ACTIONS_MAX) if surplus < 0 else 0
+    wanted = present | {str(number): Slot(number, "", []) for number in islice(free, max(missing, 0))}
     first_slot = min((slot.number for slot in present.values()), default=0)
     outdated_slots = frozenset(slot.number for slot in present.values() if has_outdated_traffic(context, slot))
     targets = targets_of(replace(context, first_slot=first_slot, outdated_slots=outdated_slots), wanted)
@@ -249,6 +260,8 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
         targets, budget = _with_update_status(targets, update), budget_of(context, present, update.may_update)
         member_budget = MemberBudget(context, present)
         for key, slot in wanted.items():
+            if plan.is_full:
+                break
             slot_plan = plan_with_evictions(targets.of(key), slot, budget, may_update=key in update.may_update)
             plan.add(member_budget.admit(slot, slot_plan))
         update = replace(update, status=member_budget.status_with_wait_reason(update.status))

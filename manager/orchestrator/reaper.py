@@ -12,6 +12,7 @@ from api.types.objects import Cluster, Node, Task, TaskState
 from manager.orchestrator.restart import attempts_to_remember
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from manager.throttle import STEP_TASKS
 
 DEFAULT_HISTORY = 5
 LINGER_S = 0.25
@@ -99,11 +100,14 @@ class Reaper:
         """Reap every changed slot."""
         while self._slots:
             await self._store.update(Component.REAPER, self._reap_batch)
+            await asyncio.sleep(0)  # a transaction that deletes nothing has not waited
 
     def _reap_batch(self, batch: Batch) -> None:
         nodes = {node.id: node for node in batch.view.all(Node)}
         history = history_limit(batch.view.cluster())
-        while self._slots and not batch.full:
+        for _ in range(min(len(self._slots), STEP_TASKS)):
+            if batch.full:
+                break
             service_id, slot, node_id = self._slots.pop()
             with batch.isolate_errors(service_id):
                 for task in reap(batch.view.tasks_of_slot(service_id, slot, node_id), nodes, history):

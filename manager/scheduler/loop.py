@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
@@ -31,7 +32,7 @@ from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.throttle import Throttle
+from manager.throttle import STEP_TASKS, Throttle
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
@@ -62,27 +63,33 @@ class Scheduler:
                     await self.schedule()
 
     async def schedule(self) -> None:
-        """Schedule all pending tasks, decided together; large backlogs are committed in several transactions."""
-        stale = True
-        while stale:
-            stale = False
+        """Schedule all pending tasks."""
+        while await self._schedule_each_once():
+            pass
+
+    async def _schedule_each_once(self) -> bool:
+        """Up to `STEP_TASKS` are decided together. Returns whether another change has overtaken a decision."""
+        self._held = self._polls = stale = False
+        decided: set[str] = set()
+        while True:
             await self._throttle.rest()
             with self._throttle.work():
                 view = self._store.view()
                 nodes = {node.id: node for node in view.all(Node)}
-                decisions = self._make_decisions(view, nodes)
-            left = deque(decisions)
+                pending = _pending_in_order(view, decided)
+                decided.update(task.id for task in pending[:STEP_TASKS])
+                left = deque(self._make_decisions(view, nodes, pending[:STEP_TASKS]))
             while left:
                 stale |= await self._store.update(
                     Component.SCHEDULER, partial(_commit_decisions, left=left, nodes=nodes)
                 )
+            if len(pending) <= STEP_TASKS:
+                return stale
+            await asyncio.sleep(0)  # decisions without news commit nothing, and so have not waited
 
-    def _make_decisions(self, view: View, nodes: Mapping[str, Node]) -> list[Decision]:
-        pending = [task for task in view.tasks_in_state(TaskState.PENDING) if task.desired_state <= TaskState.RUNNING]
+    def _make_decisions(self, view: View, nodes: Mapping[str, Node], pending: list[Task]) -> list[Decision]:
         if not pending:
-            self._held = self._polls = False
             return []
-        pending = _successors_first(view, pending)
         now = self._store.clock.now_ns()
         held: list[Decision] = []
         free: list[Task] = []
@@ -100,12 +107,18 @@ class Scheduler:
                     if (limit := locations.limit_of(view, task)) is not None:
                         limits[task.id] = limit
                     free.append(task)
-        self._held = bool(held)
-        self._polls = polls or any(is_exclusive(decision.task.labels) for decision in held)
+        self._held |= bool(held)
+        self._polls |= polls or any(is_exclusive(decision.task.labels) for decision in held)
         self._load.update(view.by_id(Task))
         return held + _decide_placements(
             free, nodes, self._load, now, limits, _find_replaced_tasks(view, free), _find_successor_ids(view, free)
         )
+
+
+def _pending_in_order(view: View, decided: set[str]) -> list[Task]:
+    undecided = (task for task in view.tasks_in_state(TaskState.PENDING) if task.id not in decided)
+    pending = [task for task in undecided if task.desired_state <= TaskState.RUNNING]
+    return _successors_first(view, pending) if pending else []
 
 
 def _successors_first(view: View, pending: list[Task]) -> list[Task]:

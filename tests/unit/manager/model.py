@@ -134,7 +134,8 @@ class Model:
 
     async def _orchestrate(self) -> None:
         self.orchestrator.mark_all()
-        await self.orchestrator.reconcile()
+        while await self.orchestrator.step():
+            pass
 
     async def _reap(self) -> None:
         self.reaper.mark(self.store.view().all(Task))
