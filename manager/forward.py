@@ -1,7 +1,8 @@
 """The way to the leader: the leader runs operations itself, and other managers send them on.
 
-A call without a known leader waits for one, up to `LEADER_WAIT_S`: elections are short. An operation is sent again only
-if it certainly had no effect.
+A call without a known leader waits for one, up to `LEADER_WAIT_S`: elections are short. While a leader is known, it
+waits longer, because a slow response is better than none. An operation is sent again only if it certainly had no
+effect.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from api.rpc.server import Peer
 from api.rpc.swarm_methods import CONTROL_CALL
 from api.types.dispatch import ForwardRequest, ForwardResponse
 from base import decoding
-from base.supervise import TaskOwner
+from base.supervise import TaskOwner, run_alongside
 from manager import operations as ops
 from raft.errors import HandingOver, NotLeader
 
@@ -35,6 +36,7 @@ FORWARD_TIMEOUT_S = 60.0
 ANYWHERE_TIMEOUT_S = 10.0
 """Connecting has a limit of its own within this time."""
 POLL_S = 0.1
+READ_POLL_S = 1.0
 _NOTHING_DONE = (str(NotLeader().message).partition(";")[0], HandingOver().message)
 """Prefixes of these errors: across the wire their kind is Unavailable, like others."""
 _UNSCOPED = (ops.GetMembers, ops.GetUsage, ops.GetProblemTimes, ops.RequestTunnel, ops.CreateVersionKey)
@@ -80,9 +82,36 @@ class LeaderView(Protocol):
 class Raft(Protocol):
     def status(self) -> LeaderView: ...
 
-    async def read_barrier(self, timeout: float = 10.0) -> int: ...
+    async def read_barrier(self, timeout: float | None = 10.0) -> int: ...
 
     def disk_stall_s(self) -> float: ...
+
+
+class LeaderWait:
+    """The time limits of one wait for the leader, from now."""
+
+    def __init__(self, raft: Raft) -> None:
+        self._raft = raft
+        self._began = self._leader_known_at = asyncio.get_running_loop().time()
+
+    def check(self) -> None:
+        """Raises Unavailable with the cause, once waiting is of no use."""
+        now, status = asyncio.get_running_loop().time(), self._raft.status()
+        # A starved follower gives its leader up for moments, so one look does not show that there is none.
+        if status.leader_id:
+            self._leader_known_at = now
+        if now - self._began >= LEADER_WAIT_S and (stall_s := self._raft.disk_stall_s()):
+            raise errors.Unavailable(
+                f"this manager cannot serve the swarm's state: a write of its Raft log has been waiting for the disk "
+                f"for {stall_s:.0f} s. Check the disk that holds its data root, or ask another manager"
+            )
+        if now - self._leader_known_at >= LEADER_WAIT_S:
+            raise errors.Unavailable(NO_LEADER)
+        if now - self._began >= FORWARD_TIMEOUT_S and status.leader_id:
+            raise errors.Unavailable(
+                f"the swarm has a leader, but it has not served this request within {FORWARD_TIMEOUT_S:.0f} s. "
+                "Check the managers' CPU, disks and network"
+            )
 
 
 class LeaderLink:
@@ -116,18 +145,11 @@ class LeaderLink:
 
     async def read_barrier(self) -> None:
         """Raises Unavailable when no leader with a majority answers, or this manager's disk hangs."""
-        try:
-            await self._raft.read_barrier(LEADER_WAIT_S)
-        except errors.Unavailable:
-            raise self._no_leader_error() from None
-
-    def _no_leader_error(self) -> errors.Unavailable:
-        if stall_s := self._raft.disk_stall_s():
-            return errors.Unavailable(
-                f"this manager cannot serve the swarm's state: a write of its Raft log has been waiting for the disk "
-                f"for {stall_s:.0f} s. Check the disk that holds its data root, or ask another manager"
-            )
-        return errors.Unavailable(NO_LEADER)
+        wait = LeaderWait(self._raft)
+        async with run_alongside(self._raft.read_barrier(None)) as read:
+            while not (await asyncio.wait([read], timeout=READ_POLL_S))[0]:
+                wait.check()
+            read.result()
 
     async def execute(self, operation: ops.Operation) -> Any:
         """Run on the leader.
@@ -139,8 +161,7 @@ class LeaderLink:
         return await execute_in_scope(self._execute_on_leader, operation)
 
     async def _execute_on_leader(self, operation: ops.Operation) -> Any:
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + LEADER_WAIT_S
+        wait = LeaderWait(self._raft)
         while True:
             try:
                 status = self._raft.status()
@@ -153,8 +174,7 @@ class LeaderLink:
             except errors.Unavailable as error:
                 if not _was_nothing_done(error):
                     raise
-            if loop.time() >= deadline:
-                raise self._no_leader_error()
+            wait.check()
             await asyncio.sleep(POLL_S)
 
     async def execute_anywhere(self, operation: ops.Operation, addrs: Sequence[str]) -> bool:

@@ -16,7 +16,7 @@ from api import errors
 from api.rpc.client import call_stream
 from api.rpc.swarm_methods import LOGS_SUBSCRIBE
 from api.types.logs import LogsMessage, LogsWanted, advance
-from manager.forward import LEADER_WAIT_S, NO_LEADER, POLL_S, Raft
+from manager.forward import NO_LEADER, POLL_S, LeaderWait, Raft
 from manager.store.store import Store
 
 Messages = AsyncGenerator[LogsMessage, None]
@@ -44,10 +44,9 @@ class ServiceLogs:
 
         Raises: Unavailable without a leader.
         """
-        loop = asyncio.get_running_loop()
         wanted = replace(wanted, begun_ns=self._store.clock.now_ns())
         seen, begun = dict(wanted.seen), False
-        lost: float | None = None
+        wait: LeaderWait | None = None
         while True:
             try:
                 async with aclosing(self._from_leader(replace(wanted, seen=seen))) as messages:
@@ -55,12 +54,11 @@ class ServiceLogs:
                         advance(seen, message.pieces)
                         if message.pieces or message.incomplete or not begun:
                             yield message
-                        begun, lost = True, None
+                        begun, wait = True, None
                 return
             except (errors.Unavailable, errors.Cancelled):
-                lost = lost or loop.time()
-                if loop.time() - lost >= LEADER_WAIT_S:
-                    raise errors.Unavailable(NO_LEADER) from None
+                wait = wait or LeaderWait(self._raft)
+                wait.check()
             await asyncio.sleep(POLL_S)
 
     async def _from_leader(self, wanted: LogsWanted) -> Messages:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 from typing import Any
 
@@ -9,8 +10,10 @@ import pytest
 
 from api.errors import Unavailable
 from manager import operations as ops
-from manager.forward import LeaderLink
+from manager.forward import FORWARD_TIMEOUT_S, LEADER_WAIT_S, NO_LEADER, LeaderLink
 from raft.errors import HandingOver, LeadershipLost, NotLeader
+
+pytestmark = pytest.mark.virtual_time
 
 
 @dataclass
@@ -20,13 +23,13 @@ class Leads:
     leader_addr: str = ""
     raft_id: int = 1
     stall_s: float = 0
+    read_s: float = 1000
 
     def status(self) -> Leads:
         return self
 
-    async def read_barrier(self, timeout: float = 10.0) -> int:
-        if self.stall_s or not self.leader_id:
-            raise Unavailable("no leader answers")
+    async def read_barrier(self, timeout: float | None = 10.0) -> int:
+        await asyncio.sleep(self.read_s)
         return 0
 
     def disk_stall_s(self) -> float:
@@ -62,9 +65,36 @@ async def test_a_request_that_may_have_been_executed_is_not_retried(error: Unava
     assert left == ["twice"]
 
 
+async def read(raft: Leads) -> None:
+    await LeaderLink(raft, lambda addr: pytest.fail("nobody else is asked")).read_barrier()
+
+
 @pytest.mark.parametrize(
-    ("raft", "cause"), [(Leads(stall_s=12), "waiting for the disk for 12 s"), (Leads(leader_id=0), "too few managers")]
+    ("raft", "cause", "after_s"),
+    [
+        (Leads(stall_s=12), "waiting for the disk for 12 s", LEADER_WAIT_S),
+        (Leads(leader_id=0), NO_LEADER, LEADER_WAIT_S),
+        (Leads(), "the swarm has a leader, but", FORWARD_TIMEOUT_S),
+    ],
 )
-async def test_a_read_that_fails_names_a_stalled_disk(raft: Leads, cause: str) -> None:
+async def test_a_read_that_fails_names_its_cause(raft: Leads, cause: str, after_s: float) -> None:
+    loop = asyncio.get_running_loop()
+    began = loop.time()
     with pytest.raises(Unavailable, match=cause):
-        await LeaderLink(raft, lambda addr: pytest.fail("nobody else is asked")).read_barrier()
+        await read(raft)
+    assert loop.time() - began == pytest.approx(after_s, abs=1.1)
+
+
+async def test_a_read_waits_for_a_slow_leader_that_is_lost_for_moments() -> None:
+    raft, loop = Leads(read_s=4 * LEADER_WAIT_S), asyncio.get_running_loop()
+    loop.call_later(LEADER_WAIT_S - 2, setattr, raft, "leader_id", 0)
+    loop.call_later(LEADER_WAIT_S + 2, setattr, raft, "leader_id", 1)
+    began = loop.time()
+    await read(raft)
+    assert loop.time() - began == pytest.approx(raft.read_s, abs=1)
+
+
+async def test_a_leader_that_refuses_for_long_is_not_called_missing() -> None:
+    way, _ = link(*[HandingOver()] * 1000)
+    with pytest.raises(Unavailable, match="the swarm has a leader, but"):
+        await way.execute(ops.RotateRoot())
