@@ -40,8 +40,6 @@ log = logging.getLogger(__name__)
 GATHER_S, GATHER_MAX_S = 0.0005, 0.005
 """Delay of a new proposal for each proposal under way, and the total limit. So many concurrent proposals share messages
 and fsyncs, which cost more than the entries; a lone proposal goes at once."""
-SLOW_WRITE_TIMEOUTS = 2
-"""A write is slow once it has waited for this many election timeouts."""
 SLOW_WRITE_MEMORY_S = 60.0
 
 
@@ -197,11 +195,10 @@ class RaftNode:
     def _maybe_yield_leadership(self) -> None:
         """A leader with a hanging disk sends heartbeats but can't answer its callers: let another member lead. If
         all disks are slow, an election would only add to the wait."""
-        leading = self._core.leading
-        if leading is None or not self.disk_stall_s():
+        if self._core.leading is None or not self.disk_stall_s():
             return
         outcome = "no other member has a faster disk"
-        successor = leading.prompt_voter()
+        successor = self._core.faster_voter()
         if successor != NOBODY:
             self._core.transfer(successor)
             outcome = "handing leadership over"
@@ -213,11 +210,7 @@ class RaftNode:
         """For how long a write of the log has been waiting for the disk; 0 below two election timeouts."""
         since = self._writing_since
         waited_s = 0.0 if since is None else asyncio.get_running_loop().time() - since
-        return (
-            waited_s
-            if waited_s >= SLOW_WRITE_TIMEOUTS * self._config.limits.election_tick * self._config.tick_s
-            else 0.0
-        )
+        return waited_s if waited_s >= self._config.limits.slow_disk_ticks * self._config.tick_s else 0.0
 
     def slow_write_s(self) -> float:
         """The wait of the present write, or else of the latest slow one within `SLOW_WRITE_MEMORY_S`. Otherwise 0."""
@@ -463,7 +456,7 @@ class RaftNode:
 
     # Reads
 
-    async def read_barrier(self, timeout: float = 10.0) -> int:
+    async def read_barrier(self, timeout: float | None = 10.0) -> int:
         """Wait until local state holds everything acknowledged anywhere before this call.
 
         Returns an index reached by the local state. Works on every member.

@@ -331,7 +331,7 @@ class Leadership:
 
     def prompt_voter(self) -> int:
         """A voter whose disk has kept up for two election timeouts, or NOBODY."""
-        ticks = 2 * self._raft.limits.election_tick
+        ticks = self._raft.limits.slow_disk_ticks
         voters = [peer for peer in self._raft.membership.voters if peer in self.progress and peer in self.active()]
         prompt = [peer for peer in voters if self.progress[peer].prompt >= ticks]
         return max(prompt, key=lambda peer: self.progress[peer].match, default=NOBODY)

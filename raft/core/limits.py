@@ -9,6 +9,9 @@ import msgspec
 
 from api.errors import InvalidArgument
 
+SLOW_WRITE_TIMEOUTS = 2
+"""A write is slow once it has waited for this many election timeouts."""
+
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """Bounds and timings of a member."""
@@ -40,6 +43,10 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     def removal_grace_ticks(self) -> int:
         """How long a member looks for a quorum before a removal that the quorum may never have committed counts."""
         return 30 * self.election_tick
+
+    @property
+    def slow_disk_ticks(self) -> int:
+        return SLOW_WRITE_TIMEOUTS * self.election_tick
 
     @property
     def hung_disk_ticks(self) -> int:

@@ -25,7 +25,7 @@ class RaftLog:
             self._note_membership(entry)
         self.commit = max(stored.hard_state.commit, self.snapshot.index)
         assert self._base <= self.snapshot.index <= self.commit <= self.last
-        self.secret_paths = self.snapshot.index
+        self.handed_out = self.snapshot.index
         self.stable = self.last
         self._taken = self.last
         self._unsaved_snapshot: Snapshot | None = None
@@ -132,7 +132,7 @@ class RaftLog:
         self._base, self._base_term = snapshot.index, snapshot.term
         self._entries.clear()
         self.history = membership.History(snapshot.index, snapshot.membership)
-        self.commit = self.secret_paths = snapshot.index
+        self.commit = self.handed_out = snapshot.index
         self.stable = self._taken = snapshot.index
 
     def compact(self, snapshot: Snapshot, keep: int) -> None:
@@ -142,7 +142,7 @@ class RaftLog:
         """
         if snapshot.index <= self.snapshot.index:
             return
-        assert snapshot.index <= self.secret_paths
+        assert snapshot.index <= self.handed_out
         base = max(self._base, snapshot.index - keep)
         base_term = self.term_at(base)
         assert base_term is not None
@@ -185,7 +185,7 @@ class RaftLog:
 
     def take_committed(self, limit: int) -> tuple[Entry, ...]:
         """Committed entries not returned to the caller yet, at most `limit`."""
-        start = self.secret_paths - self._base
+        start = self.handed_out - self._base
         entries = tuple(self._entries[start : min(self.commit - self._base, start + limit)])
-        self.secret_paths += len(entries)
+        self.handed_out += len(entries)
         return entries

@@ -135,6 +135,13 @@ class Raft(Member):
         """Hand leadership to `to`, or to the furthest voter. Raises NotLeader, Unavailable, NotFound."""
         self._must_lead().transfer(to)
 
+    def faster_voter(self) -> int:
+        """A voter whose disk has kept up while this leader's has not, or NOBODY. Both are counted in ticks: a starved
+        member skips ticks, so its own wait in seconds would make an equally slow disk look faster."""
+        if self.leading is None or self._disk_wait_ticks < self.limits.slow_disk_ticks:
+            return NOBODY
+        return self.leading.prompt_voter()
+
     def connection_lost(self, peer: int) -> None:
         """The connection to `peer` broke. If the peer leads, its lease is over and the next pre-vote is near."""
         if isinstance(self.role, Follower):
@@ -289,7 +296,7 @@ class Raft(Member):
             self._after
             or self._reads
             or self.log.has_unstable()
-            or self.log.secret_paths < self.log.commit
+            or self.log.handed_out < self.log.commit
             or self._state_to_save() is not None
             or self.soft_state() != self._notified
         )

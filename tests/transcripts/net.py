@@ -47,7 +47,7 @@ class Core:
     def compact(self, keep: int) -> None:
         """Take a snapshot of what is applied."""
         log = self.raft.log
-        index = log.secret_paths
+        index = log.handed_out
         snapshot = Snapshot(
             index=index, term=log.term_at(index) or 0, membership=log.history.at(index), data=b"state@%d" % index
         )

@@ -351,9 +351,16 @@ async def test_large_entries_are_compacted_by_their_bytes(group: Group) -> None:
     await group.agree("key", f"{39:010000d}")
 
 
-async def test_a_leader_keeps_its_term_if_all_disks_are_slow(group: Group) -> None:
+@pytest.mark.parametrize("is_starved", [False, True])
+async def test_a_leader_keeps_its_term_if_all_disks_are_slow(group: Group, is_starved: bool) -> None:
     await group.grow(3)
     leader = await group.leader()
+    leading = leader.node._core.leading
+    async with asyncio.timeout(DEADLINE_S):
+        while not leading.prompt_voter():
+            await asyncio.sleep(0.01)
+    if is_starved:  # its loop has skipped ticks, so each write has waited for long by its first tick
+        leader.node.disk_stall_s = lambda: 0 if leader.node._writing_since is None else 60
     term, released = leader.node.status().term, threading.Event()
 
     def slowed(save: Any) -> Any:
