@@ -26,7 +26,7 @@ from api.types.objects import Cluster, Node
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
 from base.clock import Clock
-from base.supervise import OnFailure, run_alongside, run_supervised
+from base.supervise import OnFailure, run_alongside, run_supervised, to_its_end
 from ca.authorities import Authorities
 from ca.autolock import KeySealer
 from ca.identity import Identity
@@ -241,11 +241,14 @@ class Manager:
         self._tls.update(identity=identity)
         if self._parts is not None:
             self._parts.link.on_certificate_renewed()
+
+    def rotate_log_key(self) -> None:
+        """With each new certificate, unless the key is young. Blocks."""
         if self._keys is not None and self._keys.rotate_if_old():
             log.info("rotated the raft log's encryption key")
 
     def reseal(self) -> None:
-        """The lock on this manager's files has changed."""
+        """The lock on this manager's files has changed. Blocks."""
         if self._keys is not None:
             self._keys.reseal()
 
@@ -289,7 +292,7 @@ class Manager:
             if self._parts is not None:
                 await self._parts.link.close()
             else:
-                storage.close()
+                await to_its_end(asyncio.to_thread(storage.close))  # SQLite syncs its checkpoint
             self._parts = None
 
     def _open_log(self) -> SqliteStorage:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from api.errors import Unavailable
 from ca.autolock import KeySealer
+from daemon.swarm.disk import Disk
 from manager.cluster import logarchive
 
 if TYPE_CHECKING:
@@ -30,10 +31,11 @@ async def _wait_until_current(manager: Manager) -> None:
 class Autolock:
     """Of one membership."""
 
-    def __init__(self, sealer: KeySealer, save_identity: Callable[[], None], directory: Path) -> None:
+    def __init__(self, sealer: KeySealer, save_identity: Callable[[], None], directory: Path, disk: Disk) -> None:
         """`save_identity` writes the node's key sealed or plain, as the sealer requires; `directory` is the
         membership's."""
         self._directory = directory
+        self._disk = disk
         self._sealer = sealer
         self._save_identity = save_identity
         self._applied = False
@@ -47,15 +49,15 @@ class Autolock:
             while True:
                 cluster = manager.store.view().cluster()
                 if cluster is not None:
-                    self._apply_unlock_key(cluster.unlock_key, manager.reseal)
+                    await self._disk.run(self._apply_unlock_key, cluster.unlock_key, manager.reseal)
                 await watch.next()
 
-    def release(self) -> None:
+    async def release(self) -> None:
         """Unlock the files of a worker: autolock is for managers alone."""
-        self._apply_unlock_key("", lambda: None)
+        await self._disk.run(self._apply_unlock_key, "", lambda: None)
 
     def _apply_unlock_key(self, unlock_key: str, reseal: Callable[[], None]) -> None:
-        """After a crash in between, the unlock key opens the files, or no key is needed."""
+        """After a crash in between, the unlock key opens the files, or no key is needed. Blocks."""
         if unlock_key:
             if self._sealer.lock(unlock_key) or not self._applied:
                 self._save_identity()

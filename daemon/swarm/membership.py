@@ -32,6 +32,7 @@ from ca.identity import Identity
 from daemon.config.settings import Config
 from daemon.swarm import state as files
 from daemon.swarm.addresses import choose_addresses, interface_addresses, resolve_remote
+from daemon.swarm.disk import Disk
 from daemon.swarm.info import swarm_info
 from daemon.swarm.node import MemberService, SwarmMember
 from daemon.swarm.restore import load_membership, was_completed
@@ -106,6 +107,7 @@ class Membership:
         self._error = ""
         """The reason for the phases STRANDED and LOST."""
         self._sealer = KeySealer(self._directory / "certificates")
+        self._disk = Disk()
         self._lock = asyncio.Lock()
         self._owner = TaskOwner("membership")
 
@@ -115,9 +117,10 @@ class Membership:
         """Return to this node's swarm. A manager waits for its role, which needs no other node, so that its first
         client is not told to found a swarm. `docker info` shows failures."""
         self._sealer = KeySealer(self._directory / "certificates")
-        if files.is_half_made(self._directory) and not was_completed(self._directory, self._sealer):
+        is_marked = files.is_half_made(self._directory)
+        if is_marked and not await self._disk.run(was_completed, self._directory, self._sealer):
             log.info("removing the state of an incomplete join or leave")
-            self._wipe_state()
+            await self._wipe_state()
         if not files.holds_anything(self._directory):
             return
         try:
@@ -134,7 +137,9 @@ class Membership:
     async def _resume_from_files(self) -> asyncio.Task[None]:
         """Go on as the member of the files; the task ends with the start. Raises as `load_membership`."""
         default = self._config.swarm_default_advertise_addr
-        return self._resume_member(*await load_membership(self._directory, self._sealer, self._clock, default))
+        return self._resume_member(
+            *await load_membership(self._directory, self._sealer, self._clock, default, self._disk)
+        )
 
     def _enter_error_state(self, reason: Exception) -> None:
         """Nothing is removed: the user can put back the file, or a backup."""
@@ -198,14 +203,15 @@ class Membership:
 
     async def unlock(self, unlock_key: str) -> None:
         """Returns when this manager is back, or has failed to start."""
-        if self._phase is not Phase.LOCKED:
-            raise Conflict("swarm is not locked") if self._member is not None else NotInSwarm(NOT_IN_SWARM)
-        self._sealer.open(unlock_key)
-        try:
-            returning = await self._resume_from_files()
-        except (Internal, InvalidArgument, OSError, ValueError) as error:
-            self._enter_error_state(error)
-            raise Internal(self._error) from None
+        async with self._lock:
+            if self._phase is not Phase.LOCKED:
+                raise Conflict("swarm is not locked") if self._member is not None else NotInSwarm(NOT_IN_SWARM)
+            await self._disk.run(self._sealer.open, unlock_key)
+            try:
+                returning = await self._resume_from_files()
+            except (Internal, InvalidArgument, OSError, ValueError) as error:
+                self._enter_error_state(error)
+                raise Internal(self._error) from None
         await asyncio.wait((returning,))
 
     async def attach(self, request: AttachRequest) -> AttachResponse:
@@ -270,7 +276,7 @@ class Membership:
         except BaseException:
             self._resume_member(member.state, member.identity)
             raise
-        fresh.commit()
+        await fresh.commit()
         self._member = fresh
         self._apply_event(Event.FORCED_NEW_CLUSTER)
         return fresh
@@ -317,7 +323,7 @@ class Membership:
             elif not force:
                 raise Unavailable(LOCKED_LEAVE if self._phase is Phase.LOCKED else self._error)
             self._apply_event(Event.LEAVE)
-            self._wipe_state()
+            await self._wipe_state()
             await self._remove_tasks()
 
     def _require_phase(self, request: Event) -> None:
@@ -363,16 +369,16 @@ class Membership:
         return choose_addresses(*requested, default, interface_addresses(), path=path, remotes=remotes, present=present)
 
     async def _start_member(self, member: SwarmMember, start: Callable[[SwarmMember], Awaitable[None]]) -> SwarmMember:
-        self._wipe_state()
-        files.begin_membership(self._directory)
+        await self._wipe_state()
+        await self._disk.run(files.begin_membership, self._directory)
         self._apply_event(Event.ENTER)
         try:
             await start(member)
-            member.commit()
+            await member.commit()
         except BaseException:
             await member.stop()
             self._apply_event(Event.FAILED)
-            self._wipe_state(keep_logs=False)  # this attempt made the log, and no client was ever answered from it
+            await self._wipe_state(keep_logs=False)  # this attempt made the log, and no client was answered from it
             raise
         self._member = member
         self._apply_event(Event.STARTED)
@@ -398,9 +404,9 @@ class Membership:
                     "left the swarm without confirmation from the other managers error=%s", str(error) or "timed out"
                 )
 
-    def _wipe_state(self, *, keep_logs: bool = True) -> None:
-        files.remove(self._directory, logarchive.move_out if keep_logs else None)
-        self._sealer.remove()
+    async def _wipe_state(self, *, keep_logs: bool = True) -> None:
+        await self._disk.run(files.remove, self._directory, logarchive.move_out if keep_logs else None)
+        await self._disk.run(self._sealer.remove)
 
 
 def _other_managers(member: SwarmMember) -> list[str]:

@@ -41,6 +41,7 @@ from daemon.swarm.addresses import interface_addresses, own_manager_address
 from daemon.swarm.autolock import Autolock
 from daemon.swarm.clockcheck import clock_fault
 from daemon.swarm.clones import CLONED, original_manager
+from daemon.swarm.disk import Disk
 from daemon.swarm.splitbrain import SessionGuard
 from daemon.swarm.state import NodeState, commit_membership, write_state
 from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, must_rejoin
@@ -120,7 +121,8 @@ class SwarmMember:
         self._emit = emit
         self._sealer = sealer
         self._identities = IdentityStore(directory / "certificates", sealer)
-        self._autolock = Autolock(sealer, lambda: self._identities.save(self.identity), directory)
+        self._disk = Disk()
+        self._autolock = Autolock(sealer, lambda: self._identities.save(self._renewer.identity), directory, self._disk)
         self._owner = TaskOwner("swarm-member")
         self._role_lock = asyncio.Lock()
         self._manager: Manager | None = None
@@ -288,11 +290,19 @@ class SwarmMember:
         self.error = f"{fault}. {REJOINS if self.state.remote_managers else ALONE}"
         log.error("this manager cannot use its raft log: %s", self.error)
 
-    def commit(self) -> None:
+    async def commit(self) -> None:
         """Make the membership durable: from here on a restart comes back to it."""
+
+        def write() -> None:
+            self._write_state()
+            self._identities.save(self._renewer.identity)
+            commit_membership(self._directory)
+
+        await self._disk.run(write)
+
+    def _write_state(self) -> None:
+        """The state at the time of the write, which may have waited for others. Blocks."""
         write_state(self._directory, self.state)
-        self._identities.save(self.identity)
-        commit_membership(self._directory)
 
     @property
     def has_lost_log(self) -> bool:
@@ -351,17 +361,19 @@ class SwarmMember:
         addrs = [peer.addr for peer in message.managers if peer.addr != self.state.advertise_addr]
         if addrs and addrs != self.state.remote_managers:
             self.state = msgspec.structs.replace(self.state, remote_managers=addrs)
-            write_state(self._directory, self.state)
+            self._owner.spawn(self._disk.run(self._write_state), name="state")
 
     def _follow_roots(self, roots_pem: bytes) -> None:
         """During a change of roots (ca/rotation.py), trust the new root as soon as the node has a certificate from the
         new root. Forget the old root after the managers."""
+        if self._renewer.identity is not self.identity:
+            return  # a new certificate is being stored, and its session brings the roots again
         reported, known = split_bundle(roots_pem), split_bundle(self.identity.root_pem)
         if reported - known:
             self._renewer.renew_now()
         elif reported and reported < known:
             self.identity = self._renewer.identity = replace(self.identity, root_pem=roots_pem)
-            self._identities.save_roots(roots_pem)
+            self._owner.spawn(self._disk.run(self._identities.save_roots, roots_pem), name="roots")
             if self.manager is not None:
                 self.manager.set_identity(self.identity)
             log.info("the old root CA is no longer trusted")
@@ -383,10 +395,11 @@ class SwarmMember:
         return [*own, *self.state.remote_managers]
 
     async def _on_certificate_renewed(self, identity: Identity) -> None:
-        self._identities.save(identity)
+        await self._disk.run(self._identities.save, identity)
         self.identity = identity
         if self.manager is not None:
             self.manager.set_identity(identity)
+            await self._disk.run(self.manager.rotate_log_key)
         async with self._role_lock:
             if identity.role != "manager":
                 await self._perform_actions_for(RoleEvent.DEMOTED)
@@ -402,7 +415,7 @@ class SwarmMember:
                 if action is Action.START:
                     await self._start_manager(None)
                 elif action is Action.LAY_LOG_ASIDE:
-                    await asyncio.to_thread(lay_log_aside, self._directory, self._clock, self._sealer)
+                    await self._disk.run(lay_log_aside, self._directory, self._clock, self._sealer)
                     self._log = RaftLog.ASIDE
                 else:
                     await self._stop_manager()
@@ -475,7 +488,7 @@ class SwarmMember:
             self._log = RaftLog.USABLE
         if self.state.moved_from:
             self.state = msgspec.structs.replace(self.state, moved_from="")
-            write_state(self._directory, self.state)
+            await self._disk.run(self._write_state)
 
     async def _run_manager(self, manager: Manager, ready: asyncio.Event) -> ShoalError | None:
         """Run the manager, and return the error at the end. The agent and this node's tasks outlive a manager that
@@ -529,5 +542,5 @@ class SwarmMember:
         if task is not None:
             await cancel_and_wait(task)
         self.manager, self._log = None, RaftLog.USABLE
-        retire_log(self._directory)
-        self._autolock.release()
+        await self._disk.run(retire_log, self._directory)
+        await self._autolock.release()

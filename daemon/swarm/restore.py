@@ -14,6 +14,7 @@ from base.clock import Clock
 from ca.autolock import KeySealer
 from ca.identity import CERTIFICATE, Identity, IdentityStore
 from daemon.swarm.addresses import address_towards, choose_addresses, interface_addresses, refresh_addresses
+from daemon.swarm.disk import Disk
 from daemon.swarm.state import NodeState, commit_membership, read_state, repair_state, write_state
 from manager.cluster.recovery import read_manager_addresses
 from worker.agent.storage import known_managers
@@ -35,26 +36,28 @@ def was_completed(directory: Path, sealer: KeySealer) -> bool:
     return whole
 
 
-async def load_membership(directory: Path, sealer: KeySealer, clock: Clock, default: str) -> tuple[NodeState, Identity]:
+async def load_membership(
+    directory: Path, sealer: KeySealer, clock: Clock, default: str, disk: Disk
+) -> tuple[NodeState, Identity]:
     """The membership's addresses, as of now, and the identity. `default` is the daemon's setting for the address.
 
     Raises Unauthorized while the files are locked, ShoalError or ValueError with the name of a missing file.
     """
-    identity = _load_identity(directory, sealer)
+    identity = await disk.run(_load_identity, directory, sealer)
     if identity is None:
         raise Internal(f"{directory / 'certificates' / CERTIFICATE} is missing")
-    repair_state(directory)
+    await disk.run(repair_state, directory)
     state = read_state(directory)
     if state is None:
         state = await _recover_addresses(directory, sealer, clock, identity, default)
         log.warning("recreated state.json addr=%s managers=%s", state.advertise_addr, state.remote_managers)
-        write_state(directory, state)
+        await disk.run(write_state, directory, state)
     now = refresh_addresses(state, default, interface_addresses())
     if now != state:
         if identity.role == "manager" and now.advertise_addr != state.advertise_addr:
             now = replace(now, moved_from=state.moved_from or state.advertise_addr)
         log.info("this node has moved from=%s to=%s", state.advertise_addr, now.advertise_addr)
-        write_state(directory, now)
+        await disk.run(write_state, directory, now)
     return now, identity
 
 
