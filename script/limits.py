@@ -116,6 +116,10 @@ SECTIONS: dict[str, list[Limit]] = {
             str,
         ),
         Limit("a stored variable", "api.rules.values.VARIABLE_BYTES_MAX", size),
+        Limit("an env file, or a file with credentials", "cli.swarm.common.userfiles.FILE_BYTES_MAX", size),
+        Limit("levels of nesting in a Compose file", "cli.swarm.common.userfiles.DEPTH_MAX", count),
+        Limit("its entries, with anchors and port ranges expanded", "cli.swarm.common.userfiles.ENTRIES_MAX", count),
+        Limit("Compose's CPU time for reading it", "cli.swarm.common.compose.COMPOSE_CPU_S", seconds),
         Limit("a stored secret file", "api.rules.values.FILE_BYTES_LIMIT", size),
         Limit(
             "the stored values of a stack, with their earlier versions",
@@ -126,6 +130,10 @@ SECTIONS: dict[str, list[Limit]] = {
     "Services": [
         Limit("characters in a service's name, with its stack", "manager.controlapi.validate.NAME_LENGTH_MAX", count),
         Limit("a service's spec", "manager.store.store.SPEC_BYTES_MAX", size),
+        Limit("ports of a service in a Compose file", "cli.swarm.deploy.translate.service.PORTS_MAX", count),
+        Limit("replicas of a service, or completions of a job", "manager.spec.capacity.REPLICAS_MAX", count),
+        Limit("those of all services, with each `shoal.scale` at its most", "manager.spec.capacity.TASKS_MAX", count),
+        Limit("their specs, counted once for each replica", "manager.spec.capacity.TASKS_BYTES_MAX", size),
         Limit("from the stop signal to SIGKILL (`stop_grace_period`)", "api.types.swarm.STOP_GRACE_NS", nanoseconds),
         Limit(
             "how long a task must have run to be restarted without a delay",
@@ -237,6 +245,7 @@ SECTIONS: dict[str, list[Limit]] = {
         ),
         Limit("connecting to a manager, including TLS", "api.rpc.client.CONNECT_S", seconds),
         Limit("finding a leader for a request", "manager.forward.LEADER_WAIT_S", seconds),
+        Limit("the wait for a leader that is known but slow", "manager.forward.FORWARD_TIMEOUT_S", seconds),
         Limit("opening a node's session", "worker.agent.limits.SESSION_START_S", seconds),
         Limit("a node's call to a manager, such as a status report", "worker.agent.limits.CALL_S", seconds),
         Limit("issuing a node's certificate", "ca.client.ISSUE_S", seconds),

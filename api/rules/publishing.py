@@ -57,20 +57,20 @@ def is_address(word: str) -> bool:
 def check(spec: ServiceSpec) -> None:
     """Raises InvalidArgument for a label of a port that the service does not publish, and for a wrong value."""
     published = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
-    ports = {port.published_port for port in published}
+    ports = {port.published_port for port in published} - {0}
+    not_tcp = {f"{PREFIX}{port.published_port}" for port in published if port.protocol.lower() != "tcp"}
     for name, value in spec.labels.items():
         if not name.startswith(PREFIX):
             continue
-        if parse_whole_number(name.removeprefix(PREFIX)) not in ports - {0}:
-            known = ", ".join(f"{PREFIX}{port}" for port in sorted(ports - {0})) or "none with a fixed number"
+        if parse_whole_number(name.removeprefix(PREFIX)) not in ports:
+            known = ", ".join(f"{PREFIX}{port}" for port in sorted(ports)) or "none with a fixed number"
             raise InvalidArgument(f"label {name}: the service publishes no such port: {known}")
         wrong = next(
             (word for word in split_words(value) if not _is_address(word)), None if split_words(value) else value
         )
         if wrong is not None:
             raise InvalidArgument(f"label {name}: {wrong!r} is not a valid node address: {_RIGHT}")
-        mine = [port for port in published if f"{PREFIX}{port.published_port}" == name]
-        if is_only_ipv6(value) and not all(port.protocol.lower() == "tcp" for port in mine):
+        if is_only_ipv6(value) and name in not_tcp:
             raise InvalidArgument(f"label {name}: only TCP ports can be published on IPv6 addresses")
 
 

@@ -21,6 +21,7 @@ from base.clock import NS, parse_duration
 from cli import output
 from cli.output import make_printable
 from cli.parser import NODE, SERVICE, STACK, Parser
+from cli.swarm.common import userfiles
 from cli.swarm.common.connection import connect
 
 TEST_S: Final = 90.0
@@ -134,7 +135,7 @@ def _receiver_path(name: str) -> str:
 
 def _add_receiver(client: Client, args: argparse.Namespace) -> str:
     try:
-        roots = Path(args.ca_file).read_text(errors="replace") if args.ca_file else ""
+        roots = userfiles.read_text(Path(args.ca_file)) if args.ca_file else ""
     except OSError as error:
         raise InvalidArgument(f"cannot read {args.ca_file}: {error.strerror}") from None
     path, url = _receiver_path(args.name), _read_url(args.url)

@@ -13,6 +13,7 @@ from cli import output
 from cli.output import make_printable
 from cli.parser import Parser
 from cli.swarm import accesslog
+from cli.swarm.common import userfiles
 from cli.swarm.common.connection import connect
 from cli.swarm.status import route_lines
 
@@ -91,7 +92,7 @@ def _build_parser() -> Parser:
 
 def _settings_change_from_args(args: argparse.Namespace) -> HttpSettingsChange:
     try:
-        roots = args.acme_ca_file and Path(args.acme_ca_file).read_text(errors="replace")
+        roots = args.acme_ca_file and userfiles.read_text(Path(args.acme_ca_file))
     except OSError as error:
         raise InvalidArgument(f"cannot read {args.acme_ca_file}: {error.strerror}") from None
     return HttpSettingsChange(

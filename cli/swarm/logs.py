@@ -222,23 +222,25 @@ class Joiner:
     """Joins the parts in which a long line is logged. Pure."""
 
     def __init__(self) -> None:
-        self._begun: dict[tuple[str, bool], Line] = {}
+        self._begun: dict[tuple[str, bool], list[Line]] = {}
 
     def lines(self, batch: LogBatchView, source: str) -> list[Line]:
         complete = []
         for part in batch.lines:
             key = (batch.task_id, part.stderr)
-            line = self._begun.pop(key, Line(part.time, source, b""))
-            line = line._replace(data=line.data + part.data)
-            if line.data.endswith(b"\n"):
+            self._begun.setdefault(key, []).append(Line(part.time, source, part.data))
+            if part.data.endswith(b"\n"):
+                line = _join(self._begun.pop(key))
                 complete.append(line._replace(data=line.data[:-1].removesuffix(b"\r")))
-            else:
-                self._begun[key] = line
         return complete
 
     def rest(self) -> list[Line]:
         """Last lines that have no newline."""
-        return list(self._begun.values())
+        return [_join(parts) for parts in self._begun.values()]
+
+
+def _join(parts: Sequence[Line]) -> Line:
+    return parts[0] if len(parts) == 1 else parts[0]._replace(data=b"".join(part.data for part in parts))
 
 
 class _Names:

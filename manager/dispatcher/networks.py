@@ -385,7 +385,7 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
             else "",
             aliases=aliases.get(network_id, []),
             tasks=_list_overlay_tasks(view, tasks, network_id, gone=service is None, is_routed=route is not None),
-            ports=[port for port in ports if port not in proxied],
+            ports=[port for port in ports if mesh != PROXY or port.protocol != "tcp"],
             proxied=proxied,
             placed=placed,
             local_only=mesh == LOCAL,

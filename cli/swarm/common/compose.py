@@ -6,6 +6,8 @@ import contextlib
 import json
 import os
 import re
+import resource
+import signal
 import subprocess
 import tempfile
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -17,8 +19,9 @@ from api.client.stackcli import docker_program, explain_snap
 from api.errors import InvalidArgument, NotFound
 from api.rules import references
 from api.rules.references import Reference
+from api.types.secret import DATA_BYTES
 from cli import output
-from cli.swarm.common import buildfile, envfiles
+from cli.swarm.common import buildfile, composeplugin, envfiles, userfiles
 
 FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 OVERRIDE_NAMES: Final = (
@@ -39,7 +42,8 @@ _ONLY_FOR_SWARM: Final = re.compile(r" Swarm(?:'s)? |under Swarm$")
 apply."""
 _UTF_16_LINE: Final = re.compile(r"unexpected character .*\\x00.*")
 """Compose quotes the first line of such an env file, which may have a password."""
-READ_BYTES_MAX: Final = 1000 * 1024
+COMPOSE_CPU_S: Final = 30
+"""For one reading of a project, which takes well under a second."""
 _WITHOUT_DAEMON: Final = "--host=unix:///dev/null"
 """Reading a file needs no daemon, but Compose would ask it whether it is Docker Desktop, in three round trips. A flag
 leaves DOCKER_HOST as it is for the file's variables."""
@@ -105,7 +109,7 @@ class Project:
             done = self._run_compose(*options, "config", "--format=json", "--no-consistency", variables=variables)
         if done.returncode:
             raise InvalidArgument(f"cannot read the secrets and configs of the Compose file: {done.stderr.strip()}")
-        config = json.loads(done.stdout.replace("$$", "$"))
+        config = _parse(done.stdout.replace("$$", "$"))
         return {kind: config.get(kind, {}) for kind in ("secrets", "configs")}
 
     def _possible_keys(self, paths: Sequence[str], names: Sequence[str]) -> set[str]:
@@ -113,7 +117,7 @@ class Project:
         keys = {name.split("_", count)[-1] for name in names for count in range(name.count("_") + 1)}
         for path in paths:
             with contextlib.suppress(OSError):  # Compose reports it
-                keys.update(_MAPPING_KEY.findall(Path(path).read_text(encoding="utf-8", errors="replace")))
+                keys.update(_MAPPING_KEY.findall(userfiles.read_text(Path(path))))
         if "include" in keys:
             # Without interpolation Compose lists all keys, but it rejects many valid files.
             raw = self._run_compose("config", "--format=json", "--no-interpolate")
@@ -123,7 +127,7 @@ class Project:
                     "by its key, but not by its name attribute"
                 )
             else:
-                keys.update(key for kind in ("secrets", "configs") for key in json.loads(raw.stdout).get(kind, {}))
+                keys.update(key for kind in ("secrets", "configs") for key in _parse(raw.stdout).get(kind, {}))
         return {key for key in keys if _KEY.fullmatch(key)}
 
     def compose_files(self) -> list[str]:
@@ -152,7 +156,7 @@ class Project:
         """Asking Compose takes as much CPU time as reading the project. A pipe is left to Compose."""
         try:
             return "COMPOSE_FILE" in self._environment or any(
-                path.exists() and (not path.is_file() or b"COMPOSE_" in path.read_bytes())
+                path.exists() and (not path.is_file() or b"COMPOSE_" in userfiles.read_bytes(path))
                 for path in (*self.env_files(), self.directory / ".env", Path(".env"))
             )
         except OSError:
@@ -165,7 +169,7 @@ class Project:
         done = self._run_compose("--file=-", "config", "--format=json", text=text)
         if done.returncode:
             raise InvalidArgument(f"cannot read the variable COMPOSE_FILE: {done.stderr.strip()}")
-        values = json.loads(done.stdout.replace("$$", "$"))["services"].get(_EXTRA_SERVICE, {}).get("labels", {})
+        values = _parse(done.stdout.replace("$$", "$"))["services"].get(_EXTRA_SERVICE, {}).get("labels", {})
         if values.get("files"):
             return [os.path.abspath(path) for path in values["files"].split(values.get("separator") or os.pathsep)]
         return []
@@ -189,7 +193,7 @@ class Project:
         """Of all profiles. Their `env_file` may be missing, which Compose before 2.35 does not allow."""
         for options in (["--no-env-resolution"], []):
             if not (done := self._run_compose("--profile=*", "config", "--format=json", *options)).returncode:
-                return dict(json.loads(done.stdout).get("services", {}))
+                return dict(_parse(done.stdout).get("services", {}))
         raise InvalidArgument(f"cannot read the Compose file with all profiles: {done.stderr.strip()}")
 
     def name(self) -> str:
@@ -205,10 +209,10 @@ class Project:
         try:
             paths = self.compose_files()
             for path in paths:
-                for loaded in yaml.load_all(Path(path).read_bytes(), yaml.BaseLoader):
+                for loaded in yaml.load_all(userfiles.read_bytes(Path(path)), yaml.BaseLoader):
                     if isinstance(loaded, dict) and loaded.get("name"):
-                        document["name"] = loaded["name"]
-        except (OSError, yaml.YAMLError, InvalidArgument):
+                        document["name"] = userfiles.check_document(loaded["name"])
+        except (OSError, yaml.YAMLError, InvalidArgument, RecursionError):
             return ""
         return str(self._render_alone(document).get("name", "")) if paths else ""
 
@@ -217,7 +221,7 @@ class Project:
         done = self._run_compose(
             "--file=-", "config", "--format=json", directory=self.directory, text=json.dumps(document), files=False
         )
-        return {} if done.returncode else dict(json.loads(done.stdout.replace("$$", "$")))
+        return {} if done.returncode else dict(_parse(done.stdout.replace("$$", "$")))
 
     def interpolate(self, text: str) -> str | None:
         """Returns the text with the project's variables, or None if Compose refuses it."""
@@ -260,7 +264,7 @@ class Project:
         for line in done.stderr.splitlines():  # such as for a variable that is not set
             match = _MESSAGE.search(line)
             self._warnings[re.sub(r"\\(.)", r"\1", match[1]) if match else line] = None
-        return dict(json.loads(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
+        return dict(_parse(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
 
     def show_warnings(self) -> None:
         """After `load_config`. A deployment has its own rules for the variables that are not set."""
@@ -276,14 +280,14 @@ class Project:
         """Returns the file before interpolation, as one or more documents."""
         done = self._run_compose("config", "--format=json", "--no-interpolate")
         if not done.returncode:
-            return [json.loads(done.stdout)]
+            return [_parse(done.stdout)]
         # Without interpolation Compose rejects many valid files. This way misses the files that they include.
         import yaml  # late: most deployments do without
 
         documents: list[Any] = []
         for path in self.compose_files():
             with contextlib.suppress(OSError, yaml.YAMLError):  # Compose has read it a moment ago
-                documents += yaml.load_all(Path(path).read_bytes(), yaml.BaseLoader)
+                documents += yaml.load_all(userfiles.read_bytes(Path(path)), yaml.BaseLoader)
         return documents
 
     def env_files(self) -> list[Path]:
@@ -303,7 +307,7 @@ class Project:
         def read(names: Sequence[str]) -> list[dict[str, Any]]:
             done = self._run_compose("config", "--format=json", variables={name: mark(name) for name in names})
             if not done.returncode:
-                return [json.loads(done.stdout.replace("$$", "$")) | {MARKED: list(names)}]
+                return [_parse(done.stdout.replace("$$", "$")) | {MARKED: list(names)}]
             # A mark is no valid port or number, so the other variables are read without that one.
             half = len(names) // 2
             return [*read(names[:half]), *read(names[half:])] if half else []
@@ -351,6 +355,9 @@ class Project:
         command = [word for word in command if files or not word.startswith("--file=")]
         done = self._execute([*command, *arguments], directory, variables, text)
         done.stderr = _UTF_16_LINE.sub("the file seems to be UTF-16. Save it as UTF-8", done.stderr)
+        if done.returncode in (-signal.SIGKILL, -signal.SIGXCPU) or (done.returncode and not done.stderr.strip()):
+            # Raised here, because callers that try again with other options would wait as long each time.
+            raise InvalidArgument(_describe_silent_end(done.returncode))
         if done.returncode:
             done.stderr += explain_snap(command[0])
         return done
@@ -368,8 +375,11 @@ class Project:
         if environment.get("DOCKER_CONTEXT"):
             environment.pop("DOCKER_TLS_VERIFY", None)
             environment.pop("DOCKER_TLS", None)
+        if plugin := composeplugin.find_plugin(command[0], environment):
+            environment[composeplugin.CLI_VARIABLE] = command[0]
         return subprocess.run(
-            [command[0], _WITHOUT_DAEMON, *command[1:]],
+            [plugin or command[0], _WITHOUT_DAEMON, *command[1:]],
+            preexec_fn=_limit_cpu,
             pass_fds=descriptors,
             env=environment,
             cwd=directory,
@@ -390,13 +400,9 @@ class Project:
 
     def read(self, path: str) -> bytes:
         try:
-            with open(self.directory / path, "rb") as file:
-                data = file.read(READ_BYTES_MAX)
+            return userfiles.read_bytes(self.directory / path, max(DATA_BYTES.values()))
         except OSError as error:
             raise InvalidArgument(f"cannot read {path}: {error.strerror}") from None
-        if len(data) == READ_BYTES_MAX:
-            raise InvalidArgument(f"cannot deploy {path}: it is too large for a config. COPY it into the image")
-        return data
 
     def get_variable(self, name: str) -> str | None:
         """From the environment or from the `.env` file."""
@@ -412,7 +418,7 @@ class Project:
         labels = {name: f"${{{name}++}}${{{name}-}}" for name in others}
         text = json.dumps({"name": "variables", "services": {_EXTRA_SERVICE: {"image": "none", "labels": labels}}})
         done = self._run_compose("--file=-", "config", "--format=json", directory=self.directory, text=text)
-        services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
+        services = {} if done.returncode else _parse(done.stdout.replace("$$", "$")).get("services", {})
         marked = services.get(_EXTRA_SERVICE, {}).get("labels", {})
         return values | {name: str(marked[name])[1:] for name in others if marked.get(name)}
 
@@ -440,9 +446,31 @@ class Project:
     def _written_sources(self) -> list[str]:
         """Of the bind mounts, before Compose makes them absolute."""
         done = self._run_compose("config", "--format=json", "--no-path-resolution", directory=self.directory)
-        services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
+        services = {} if done.returncode else _parse(done.stdout.replace("$$", "$")).get("services", {})
         mounts = [mount for service in services.values() for mount in service.get("volumes") or []]
         return [mount["source"] for mount in mounts if mount.get("type") == "bind"]
+
+
+def _limit_cpu() -> None:
+    """In the child. Unlike a timeout, it also holds after this process was killed, and for a plugin behind the docker
+    CLI. It does not count the waits for a pipe, for a remote include, or on a busy machine."""
+    with contextlib.suppress(ValueError):  # the user's own limit is lower
+        resource.setrlimit(resource.RLIMIT_CPU, (COMPOSE_CPU_S, COMPOSE_CPU_S))
+
+
+def _describe_silent_end(status: int) -> str:
+    how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status} and no message"
+    return (
+        f"cannot read the Compose file: Compose {how}. It may have run out of memory, or used more than "
+        f"{COMPOSE_CPU_S} s of CPU time. Look for a very large env file, or for YAML anchors that expand many times"
+    )
+
+
+def _parse(printed: str) -> Any:
+    try:
+        return userfiles.check_document(json.loads(printed))
+    except RecursionError:
+        raise InvalidArgument(userfiles.TOO_DEEP) from None
 
 
 def references_in(config: Mapping[str, Any]) -> dict[str, list[Reference]]:

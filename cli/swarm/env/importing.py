@@ -18,7 +18,7 @@ from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
 from api.types.values import UNKNOWN_USES, Field, Layout, ServiceUses, Value, ValuesBody, ValuesView
 from cli import consent, output
-from cli.swarm.common import git
+from cli.swarm.common import git, userfiles
 from cli.swarm.common.compose import Project
 from cli.swarm.deploy.flags import manager_info
 from cli.swarm.deploy.lock import history_of, hold_lock
@@ -103,9 +103,8 @@ class _Import:
     def _open_checkout(self) -> Checkout:
         """With the values that are collected so far. A deployment refuses a shell that contradicts them."""
         stored = self._stored()
-        environment = {
-            name: value for name, value in self._client.environment.items() if name not in stored.project_variables()
-        }
+        variables = stored.project_variables()
+        environment = {name: value for name, value in self._client.environment.items() if name not in variables}
         layout = self._choice.layout
         return Checkout(
             self._stack, environment, stored, root=self._choice.root, files=self._files, profiles=layout.profiles
@@ -176,7 +175,7 @@ class _Import:
         if not self._is_wanted(checkout, path) or not path.exists():  # Compose reports a missing one that it needs
             return
         _require_file(path)
-        if not _is_utf8(path.read_bytes()):
+        if not _is_utf8(userfiles.read_bytes(path)):
             raise InvalidArgument(f"nothing was stored: {path} is not UTF-8 text")
         variables = read(path)
         if variables is None:

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from api.errors import InvalidArgument
+from cli.swarm.common import userfiles
 
 
 def content_of(path: Path | None, flag: str) -> bytes:
@@ -15,7 +16,7 @@ def content_of(path: Path | None, flag: str) -> bytes:
     if path is None:
         return b""
     try:
-        content = path.read_bytes()
+        content = userfiles.read_bytes(path)
     except OSError as error:
         raise InvalidArgument(f"{flag}: {error}") from None
     if not content.strip():

@@ -3,6 +3,7 @@
 import io
 import os
 import pty
+import tracemalloc
 
 import pytest
 
@@ -105,6 +106,18 @@ def test_parts_of_a_log_line_are_joined_by_task_and_stream():
         [b"long"],
     ]
     assert [line.data for line in joiner.rest()] == [b"e"]
+
+
+def test_the_parts_of_a_long_log_line_are_not_copied_until_its_end():
+    joiner, part = Joiner(), LogLineView(time=1, data=bytes(16_384), stderr=False)
+    batch = LogBatchView(service_id="s", task_id="a", lines=[part] * 200)
+    tracemalloc.start()
+    try:
+        assert joiner.lines(batch, "a") == []
+        assert tracemalloc.get_traced_memory()[1] < 10 * len(part.data)
+    finally:
+        tracemalloc.stop()
+    assert [len(line.data) for line in joiner.rest()] == [200 * len(part.data)]
 
 
 def test_since_takes_durations_and_times():

@@ -11,14 +11,19 @@ from msgspec.structs import replace
 
 from api.rules import secretenv
 from api.rules.references import KEYED, compute_fingerprint, files_of
-from api.types.secret import DependencySpec, Kind
+from api.types.secret import DATA_BYTES, DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
+from cli.swarm.common import userfiles
 from cli.swarm.deploy.model import SOURCE, STACK, Copy, File, Versioning, Workstation
 from cli.swarm.deploy.translate.document import Section
 
 VERSION_DIGITS: Final = 12
 NAME_MAX: Final = 64
 AS_VARIABLE: Final = "env:"
+_INSTEAD: Final = {
+    "secret": "Encrypt the file, and keep only its key in the secret",
+    "config": "COPY it into the image",
+}
 
 
 class Files:
@@ -89,11 +94,15 @@ class Files:
             raise declared.invalid_key_error(
                 "environment", f"the variable {variable} is not set: export it, or add it to .env"
             )
-        data = (
-            self._workstation.read(declared.text("file"))
-            if content is None
-            else content.encode(errors="surrogateescape")
-        )
+        try:
+            read = self._workstation.read
+            data = read(declared.text("file")) if content is None else content.encode(errors="surrogateescape")
+        except userfiles.FileTooLarge:
+            data = None
+        if data is None or len(data) >= DATA_BYTES[kind]:
+            raise declared.invalid_key_error(
+                "", f"it is too large: a {kind} must be smaller than {DATA_BYTES[kind] // 1024} KiB. {_INSTEAD[kind]}"
+            )
         if not data:
             raise declared.invalid_key_error(
                 "",

@@ -60,6 +60,9 @@ _UNSUPPORTED: Final = {
     "pre_start": f"use a separate service, and depends_on with {COMPLETED}",
 }
 
+PORTS_MAX: Final = 5_000
+"""More never fit into a service's spec. The managers would say so too, but only after all checks of a deployment."""
+
 
 class Relations(NamedTuple):
     """What the services of a file say about each other. It is read once, because a file can have hundreds."""
@@ -317,7 +320,14 @@ def _translate_endpoint(service: Section) -> tuple[EndpointSpec, dict[str, str]]
     """Also returns the labels that restrict ports to addresses."""
     ports: list[PortConfig] = []
     addresses: dict[int, list[str]] = {}
-    for entry in service.get_sections("ports"):
+    entries = service.get_sections("ports")
+    if len(entries) > PORTS_MAX:
+        raise service.invalid_key_error(
+            "ports",
+            f"it has {len(entries)} ports, and a service can publish at most {PORTS_MAX}. Publish a smaller range, or "
+            "use network_mode: host",
+        )
+    for entry in entries:
         first, _, last = entry.text("published", "0").partition("-")
         if not (first or "0").isdecimal():
             raise entry.invalid_key_error("published", "it must be a port number")
@@ -335,15 +345,15 @@ def _translate_endpoint(service: Section) -> tuple[EndpointSpec, dict[str, str]]
             entry.refuse("host_ip", "a port on one address needs a published port number")
             continue
         addresses.setdefault(port.published_port, []).append(address)
-        if port not in ports:
-            ports.append(port)
+        ports.append(port)
     labels = {}
     for number, wanted in addresses.items():
         if all(wanted):
             labels[f"{publishing.PREFIX}{number}"] = ",".join(dict.fromkeys(wanted))
         elif any(wanted):
             raise service.invalid_key_error("ports", f"port {number} is published both with and without an address")
-    return EndpointSpec(mode=service.get_section("deploy").text("endpoint_mode", "vip"), ports=ports), labels
+    mode = service.get_section("deploy").text("endpoint_mode", "vip")
+    return EndpointSpec(mode=mode, ports=list(dict.fromkeys(ports))), labels
 
 
 def _list_http_ports(service: Section) -> list[int]:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.rules.values import check_path
-from cli.swarm.common import envfiles, git
+from cli.swarm.common import envfiles, git, userfiles
 from cli.swarm.deploy.values.marks import Marks
 from cli.swarm.deploy.values.project import Inputs, StoredProject
 from cli.swarm.deploy.values.references import Reference, find_in_text
@@ -134,7 +134,7 @@ class Checkout:
             if self.find_private([path]) or not path.is_file():
                 continue
             with contextlib.suppress(OSError):  # Compose reports it
-                for line in path.read_text(encoding="utf-8-sig", errors="replace").splitlines():
+                for line in userfiles.read_text(path).splitlines():
                     text = line.strip().removeprefix("export ")
                     context = Reference(name="", place=place, entry=text.partition("=")[0].strip())
                     if text.isidentifier():
@@ -148,7 +148,7 @@ class Checkout:
 
     def read_env_file(self, path: Path) -> dict[str, str] | None:
         """As `Project.read_env_file`. A reference in the file gets the stored variable."""
-        text = path.read_text(errors="replace")
+        text = userfiles.read_text(path)
         names = {name for name in self.stored.project_variables() if name in text}
         return self._open(self._inputs_for_variables(names)).read_env_file(
             path, self.sources.service_files.get(path, "")
@@ -221,7 +221,7 @@ class Checkout:
                 continue
             names[path] = {*self.local_names(path), *self.stored_variables(path)}
             if self.stored.is_env_file(name) or (path in self.variable_files and is_marked):
-                local = b"" if path in private or not path.is_file() else path.read_bytes() + b"\n"
+                local = b"" if path in private or not path.is_file() else userfiles.read_bytes(path) + b"\n"
                 contents[path] = local + self._format_stored(path, name, is_marked=is_marked)
             elif path in private:
                 contents[path] = None

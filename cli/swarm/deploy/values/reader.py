@@ -13,6 +13,7 @@ from api.errors import InvalidArgument
 from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.values import Field, ServiceUses
+from cli.swarm.common import userfiles
 from cli.swarm.common.compose import OVERRIDE_NAMES, Project
 from cli.swarm.deploy.model import Stack, StackService, Workstation, service_name
 from cli.swarm.deploy.options import FileOptions
@@ -260,6 +261,8 @@ def refuse_untrusted(findings: Iterable[str]) -> None:
 
 def _read_if_present(path: Path) -> bytes | None:
     try:
-        return path.read_bytes() if path.is_file() else None
+        return userfiles.read_bytes(path) if path.is_file() else None
+    except userfiles.FileTooLarge:
+        return b""  # it differs from each stored file, none of which is empty
     except OSError:
         return None

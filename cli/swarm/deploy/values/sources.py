@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from api.errors import InvalidArgument
+from cli.swarm.common import userfiles
 from cli.swarm.deploy.values.references import Reference, find_in_document, merged
 
 FILES_MAX: Final = 500
@@ -154,7 +155,9 @@ def _load(file: Path) -> list[Any]:
             return None if is_null else super().construct_scalar(node)
 
     try:
-        return list(yaml.load_all(file.read_bytes(), Loader))
+        return userfiles.check_document(list(yaml.load_all(userfiles.read_bytes(file), Loader)))
+    except RecursionError:
+        raise InvalidArgument(userfiles.TOO_DEEP) from None
     except OSError as error:
         raise InvalidArgument(f"cannot read {file}: {error.strerror}") from None
     except yaml.YAMLError as error:

@@ -32,6 +32,9 @@ class Stored:
         self.uses = view.uses
         self.latest = latest(view.values)
         """Also of those that were unset."""
+        self._versions: dict[Key, list[Value]] = {}
+        for value in view.values:
+            self._versions.setdefault(value.key, []).append(value)
 
     def with_values(self, values: Iterable[Value]) -> Stored:
         """As after this client has written them."""
@@ -45,7 +48,7 @@ class Stored:
 
     def versions_of(self, key: Key) -> list[Value]:
         """The oldest first."""
-        return [value for value in self.view.values if value.key == key]
+        return list(self._versions.get(key, ()))
 
     def was_stored_since(self, key: Key, time: str) -> bool:
         """`time`: of a revision."""

@@ -9,7 +9,8 @@ A variable that goes anywhere else keeps its real value in the second run, becau
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
 
@@ -195,13 +196,19 @@ class _Finder:
 
     def _is_in_other_file(self, part: Part) -> bool:
         """Whether the service might get another value of that name if this one were unset."""
-        for path in self._checkout.sources.service_files:
-            is_other = self._checkout.name_of(path) != part.file
-            if part.name in self._checkout.local_names(path):
-                return True
-            if is_other and part.name in self._checkout.stored_variables(path):
-                return True
-        return False
+        return any(
+            part.name in local or (file != part.file and part.name in stored)
+            for file, local, stored in self._service_files
+        )
+
+    @cached_property
+    def _service_files(self) -> list[tuple[str | None, Collection[str], Collection[str]]]:
+        """Each with its local and its stored names. Read once, and not for each of their variables."""
+        checkout = self._checkout
+        return [
+            (checkout.name_of(path), checkout.local_names(path), checkout.stored_variables(path))
+            for path in checkout.sources.service_files
+        ]
 
     def _find_references(self, name: str, use: Use, service: str) -> list[Reference]:
         """Returns those that may have made the field. Compose does not say which one it was."""
