@@ -17,7 +17,7 @@ class StateMachine(Protocol):
         ...
 
     def snapshot(self) -> bytes:
-        """The whole state as of the last applied entry."""
+        """The whole state as of the last applied entry. Called in a thread; nothing is applied meanwhile."""
         ...
 
     def restore(self, index: int, data: bytes) -> None:

@@ -1,8 +1,8 @@
 """The asyncio shell of a member: owns the core, and carries out each `Ready` in the only right order.
 
 Persist, then send, then apply (a leader's own messages go out at once, see raft/core/raft.py). While the writer thread
-persists, inputs go on into the core and gather for the next batch, so a single fsync carries many proposals. Everything
-else happens on the event loop, so nothing here needs a lock.
+persists, inputs go on into the core and gather for the next batch, so a single fsync carries many proposals. That thread
+also makes snapshots. Everything else happens on the event loop, so nothing here needs a lock.
 
 Invariants: the state machine sees each committed entry once, in order. A proposal's caller hears of success only after
 the entry was applied here. A failing disk or state machine ends `run`, and with it this member.
@@ -319,7 +319,7 @@ class RaftNode:
                 index=self._applied,
                 term=term,
                 membership=core.log.history.at(self._applied),
-                data=self._machine.snapshot(),
+                data=await self._writer.run(self._machine.snapshot),  # only this task applies, so nothing changes
             )
             base_index, base_term = core.log.base_for(snapshot.index, keep)
             kept = self._config.keep_old_snapshots

@@ -16,7 +16,7 @@ from api.types.stacks import StackLock
 from base.clock import NS
 from base.ids import swarm_id
 from manager.httpproxy.routes import find_taken_hosts
-from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
+from manager.orchestrator.plan import ServicePlan, plan_excess, plan_removal, plan_service
 from manager.orchestrator.slots import Context
 from manager.orchestrator.steady import SteadySlots, steady_slots
 from manager.orchestrator.unconfirmed import WAIT_MAX_NS, awaits_reports
@@ -115,6 +115,8 @@ class Orchestrator:
         since = min(self._awaits_reports_since.pop(service_id, batch.now), batch.now)
         if service is None:
             return ServicePlan(plan_removal(tasks))
+        if excess := plan_excess(service, tasks):
+            return ServicePlan(excess)
         if awaits_reports(service, tasks, nodes, self._has_confirmed_tasks):
             self._awaits_reports_since[service_id] = since
             if batch.now - since < WAIT_MAX_NS:

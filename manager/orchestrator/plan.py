@@ -236,6 +236,14 @@ def plan_removal(tasks: Sequence[Task]) -> list[list[Task]]:
     return [[with_desired_state(task, TaskState.REMOVE)] for task in islice(wanted, ACTIONS_MAX)]
 
 
+def plan_excess(service: Service, tasks: Sequence[Task]) -> list[list[Task]]:
+    """Removes what an earlier release has created beyond the limit, if it has no node. That comes before any other
+    plan, which would take the time of all these slots."""
+    if len(tasks) <= (limit := replica_limit(service.spec)):
+        return []
+    return plan_removal([task for task in tasks if task.slot > limit and not task.node_id])
+
+
 def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collection[int], plan: ServicePlan) -> None:
     surplus = len(slots) + len(steady) - replicas_of(context.service.spec)
     removals = 1 if not surplus and not steady and _all_await_absent_member(context, slots) else surplus

@@ -16,7 +16,7 @@ REPLICAS_MAX: Final = 10_000
 """Of one service. The completions of a job count as replicas, because their tasks stay until its next run."""
 TASKS_MAX: Final = 30_000
 """The replicas of all services together."""
-TASKS_BYTES_MAX: Final = 64_000_000
+TASKS_BYTES_MAX: Final = 32_000_000
 """Their copies of the specs."""
 
 

@@ -74,11 +74,11 @@ def test_services_together_have_a_limit(swarm: Scenario) -> None:
 
 
 def test_a_service_that_was_stored_beyond_the_limit_can_be_changed_scaled_down_and_removed(swarm: Scenario) -> None:
-    swarm.create(spec_of(constraint=NOWHERE))
+    swarm.create(spec_of(replicas=50, constraint=NOWHERE))
     with mock.patch("manager.spec.capacity.REPLICAS_MAX", 30):
         store_as_earlier_release(swarm, with_replicas(swarm.service("web").spec, MILLION))
         swarm.wait(5)
-        assert len(swarm.tasks("web")) == 30
+        assert sorted(task.slot for task in swarm.tasks("web")) == list(range(1, 31))
         swarm.create(spec_of(name="other"))
         swarm.update(with_image, "v2")
         swarm.update(with_replicas, MILLION // 2)
@@ -89,6 +89,15 @@ def test_a_service_that_was_stored_beyond_the_limit_can_be_changed_scaled_down_a
     swarm.run(swarm.control.remove_service("web"))
     swarm.wait(5)
     assert [task.service_name for task in swarm.store.view().all(Task)] == ["other"]
+
+
+def test_tasks_beyond_the_limit_keep_running(swarm: Scenario) -> None:
+    swarm.create(spec_of(replicas=50))
+    before = swarm.ids()
+    with mock.patch("manager.spec.capacity.REPLICAS_MAX", 30):
+        store_as_earlier_release(swarm, with_replicas(swarm.service("web").spec, MILLION))
+        swarm.wait(5)
+    assert swarm.ids() == before
 
 
 def test_a_job_that_was_stored_beyond_the_limit_gets_no_more_tasks(swarm: Scenario) -> None:
