@@ -118,8 +118,11 @@ def list_tasks(view: View, filters: Filters, self_id: str = "") -> list[Task]:
     for state in filters.get("desired-state", ()):
         if state.upper() not in TaskState.__members__:
             raise InvalidArgument(f"Invalid desired-state filter: '{state}'")
+    tasks = view.all(Task)
+    if services:  # a deployment asks for each of its services, so the others' tasks must cost little
+        tasks = [task for task in tasks if task.service_id in services]
     return _apply_filters(
-        (task for task in view.all(Task) if _is_listed(view, task, is_by_label="label" in filters)),
+        (task for task in tasks if _is_listed(view, task, is_by_label="label" in filters)),
         filters,
         {
             "id": lambda task, value: task.id.startswith(value),

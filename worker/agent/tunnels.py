@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import closing
+from contextlib import AsyncExitStack, closing, suppress
 
 import grpc
 
@@ -22,6 +22,9 @@ Reach = Callable[[str], Awaitable[Streams]]
 """A new connection to the API of a single container of this node, by its id."""
 AcceptPeer = Callable[[], Awaitable[Streams]]
 """A new connection to this node's peer channel."""
+SHARE_S = 2.0
+"""Tunnels that begin within this time share a connection. A deployment opens one for each service, and a TLS handshake
+costs more than such a tunnel's request. Short, so that a new certificate or address counts soon."""
 
 
 class TunnelClient:
@@ -33,25 +36,45 @@ class TunnelClient:
         self._reach = reach
         self._owner = TaskOwner("visits")
         self._known: set[str] = set()
+        self._waiting: dict[str, asyncio.Queue[TunnelRequest]] = {}
+        """By a manager's address: the orders for the connection that still takes new tunnels."""
 
     def apply_orders(self, orders: Iterable[TunnelRequest]) -> None:
         """`orders` are all requests still known to the leader: new ones begin."""
         wanted = {order.id: order for order in orders}
         for order_id in wanted.keys() - self._known:
-            self._owner.spawn(self._serve_tunnel_order(wanted[order_id]), name="visit")
+            order = wanted[order_id]
+            if order.addr not in self._waiting:
+                self._waiting[order.addr] = asyncio.Queue()
+                self._owner.spawn(self._serve_manager(order.addr), name="connection")
+            self._waiting[order.addr].put_nowait(order)
         self._known = set(wanted)
 
     async def close(self) -> None:
         await self._owner.close()
 
-    async def _serve_tunnel_order(self, order: TunnelRequest) -> None:
+    async def _serve_manager(self, addr: str) -> None:
+        """Lasts until the last tunnel on its connection has ended."""
+        async with AsyncExitStack() as stack:
+            try:
+                channel = self._connect(addr)
+                stack.push_async_callback(channel.close)
+                tunnels, orders = TaskOwner("visits"), self._waiting[addr]
+                stack.push_async_callback(tunnels.close)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(SHARE_S):
+                        while True:
+                            tunnels.spawn(self._serve_tunnel_order(await orders.get(), channel), name="visit")
+                while not orders.empty():
+                    tunnels.spawn(self._serve_tunnel_order(orders.get_nowait(), channel), name="visit")
+            finally:
+                del self._waiting[addr]
+            await tunnels.drain()
+
+    async def _serve_tunnel_order(self, order: TunnelRequest, channel: grpc.aio.Channel) -> None:
         to_peers = self._peers if not order.container_id else None
         reader, writer = await (to_peers() if to_peers is not None else self._reach(order.container_id))
-        channel = self._connect(order.addr)
-        try:
-            await forward(order.id, channel, reader, writer)
-        finally:
-            await channel.close()
+        await forward(order.id, channel, reader, writer)
 
 
 async def forward(
