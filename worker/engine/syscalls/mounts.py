@@ -236,6 +236,14 @@ def mount_points() -> list[Path]:
     return [Path(os.fsdecode(_unescape(line.split(b" ", 5)[4]))) for line in table.split(b"\n")[:-1]]
 
 
+def is_mount_point(path: Path) -> bool:
+    """Whether `mount_points` has the path, without parsing a line for each container of the host."""
+    table, field = Path("/proc/thread-self/mountinfo").read_bytes(), os.fsencode(path)
+    for character in b"\\ \t\n":  # as the kernel escapes them
+        field = field.replace(bytes([character]), b"\\%03o" % character)
+    return field in table and any(line.split(b" ", 5)[4] == field for line in table.split(b"\n")[:-1])
+
+
 def propagation_of(path: Path) -> tuple[Path, str]:
     """The mount point above `path`, and how mounts spread there: `shared`, `slave` or `private`."""
     real, best, spreads = path.resolve(), Path("/"), "private"

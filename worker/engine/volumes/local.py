@@ -172,5 +172,6 @@ def _resolve_address(name: str) -> str:
 
 def _is_mounted(target: Path) -> bool:
     """Whether exactly this path is a mount point. It does not touch a file system mounted there, which may hang."""
-    points = mounts.mount_points()
-    return target.parent.resolve() / target.name in points or (target.is_symlink() and target.resolve() in points)
+    if mounts.is_mount_point(target.parent.resolve() / target.name):
+        return True
+    return target.is_symlink() and mounts.is_mount_point(target.resolve())

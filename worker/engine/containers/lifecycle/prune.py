@@ -40,7 +40,7 @@ class Pruner:
                 continue
             if record.is_prepared_task:  # its task would fail, and roll back an update
                 continue
-            size, _ = await self._sizes.of(record)
+            size = await self._sizes.written(record)
             try:
                 await self._remover.remove(record.id)
             except (Conflict, NotFound):

@@ -12,9 +12,13 @@ class Sizes:
     def __init__(self, deps: Deps) -> None:
         self._deps = deps
 
+    async def written(self, record: ContainerRecord) -> int:
+        """Bytes in the writable layer."""
+        return await self._deps.disk.run(tree_bytes, [self._deps.layout.upper(record.id)])
+
     async def of(self, record: ContainerRecord) -> tuple[int, int]:
         """(bytes in the writable layer, bytes of everything)."""
-        writable = await self._deps.disk.run(tree_bytes, [self._deps.layout.upper(record.id)])
+        writable = await self.written(record)
         try:
             image = await self._deps.images.resolve(record.image_id)
         except NotFound:
