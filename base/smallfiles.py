@@ -20,6 +20,17 @@ def read(path: str) -> str:
         os.close(fd)
 
 
+def read_all(path: str | os.PathLike[str]) -> bytes:
+    """Of any length, also from /proc, where a short read is not the end. Raises OSError."""
+    fd, parts = os.open(path, os.O_RDONLY | os.O_CLOEXEC), []
+    try:
+        while part := os.read(fd, MAX_BYTES):
+            parts.append(part)
+    finally:
+        os.close(fd)
+    return b"".join(parts)
+
+
 def write(path: str, content: str | bytes, mode: int = 0o644, *, sync: bool = False) -> None:
     """Make or replace a file. Raises OSError, also if a container holds a lease on it."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NONBLOCK | os.O_CLOEXEC, mode)

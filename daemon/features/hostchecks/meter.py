@@ -11,7 +11,6 @@ from api.types.usage import HostFinding
 from base import cpus
 from base.clock import NS
 from daemon.features.hostchecks import shortages
-from worker.engine.containers.inspect.stats import read_counters
 from worker.engine.containers.lifecycle.supervisor import HostKill
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.reserve import usage
@@ -76,9 +75,9 @@ class Meter:
         elapsed_ns, self._cpu_read_at = (now - self._cpu_read_at) * NS, now
         shares = []
         for record, groups in running:
-            if (sample := read_counters(groups)) is not None:
-                self._cpu_ns[record.id] = sample.cpu_ns
-                shares.append((record, (sample.cpu_ns - before.get(record.id, sample.cpu_ns)) / elapsed_ns))
+            if cpu_ns := usage.cgroup_cpu_ns(groups):
+                self._cpu_ns[record.id] = cpu_ns
+                shares.append((record, (cpu_ns - before.get(record.id, cpu_ns)) / elapsed_ns))
         competing = [groups for record, groups in running if shortages.competes_for_cpus(record)]
         runnable = sum(map(usage.runnable_threads, competing))
         yield from shortages.check_cpu(count, runnable, shortages.sum_by_user(shares))

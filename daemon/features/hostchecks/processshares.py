@@ -37,6 +37,10 @@ async def share_process_ids(engine: Engine) -> None:
             async for _ in events:
                 has_changed.set()
 
+    def set_limits(services: Sequence[Sequence[ContainerRecord]]) -> None:
+        for replicas in services:
+            _set_limits(capacity, replicas, engine.runtime.cgroup)
+
     async with asyncio.TaskGroup() as group:
         group.create_task(watch_tasks(), name="process shares/events")
         # An earlier daemon may have lowered the limits of any service.
@@ -45,8 +49,8 @@ async def share_process_ids(engine: Engine) -> None:
             has_changed.clear()
             services = _find_replicas(engine, capacity)
             crowded = {name for name, replicas in services.items() if limits.must_share_pids(capacity, len(replicas))}
-            for service_id in crowded | (lowered & services.keys()):
-                await asyncio.to_thread(_set_limits, capacity, services[service_id], engine.runtime.cgroup)
+            if due := [services[service_id] for service_id in crowded | (lowered & services.keys())]:
+                await asyncio.to_thread(set_limits, due)
             lowered = crowded
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(PASS_S if crowded else None):

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from base import smallfiles
 from worker.engine.reserve.limits import Capacity
 from worker.engine.runtime.cgroups import Groups, find_groups
 
@@ -34,8 +34,14 @@ def cgroup_memory(groups: Groups) -> Usage:
 
 
 def cgroup_pids(groups: Groups) -> Usage:
-    directory = groups.directory("pids")
-    return Usage(read_number(directory / "pids.current"), read_number(directory / "pids.max"))
+    return Usage(read_number(groups.file("pids", "pids.current")), read_number(groups.file("pids", "pids.max")))
+
+
+def cgroup_cpu_ns(groups: Groups) -> int:
+    """0 for a cgroup that is gone."""
+    if groups.version == 1:
+        return read_number(groups.file("cpuacct", "cpuacct.usage"))
+    return read_entry(groups.file("cpu", "cpu.stat"), "usage_usec") * 1000
 
 
 def host_memory() -> Usage:
@@ -62,7 +68,7 @@ def host_threads() -> tuple[int, int]:
 
 def runnable_threads(groups: Groups) -> int:
     """Those of a cgroup that run or wait for a CPU."""
-    threads = read_text(groups.directory("cpu") / ("cgroup.threads" if groups.version == 2 else "tasks")).split()
+    threads = read_text(groups.file("cpu", "cgroup.threads" if groups.version == 2 else "tasks")).split()
     return sum(read_text(f"/proc/{thread}/stat").rpartition(") ")[2].startswith("R") for thread in threads)
 
 
@@ -83,9 +89,16 @@ def is_exhausted(pids: Usage) -> bool:
 
 def read_text(path: str | Path) -> str:
     """Empty if the file cannot be read."""
-    with suppress(OSError):
-        return Path(path).read_text(errors="replace")
-    return ""
+    try:
+        return smallfiles.read_all(path).decode(errors="replace")
+    except OSError:
+        return ""
+
+
+def read_entry(path: str, name: str) -> int:
+    """From a file of `name number` lines; 0 if it has none of that name."""
+    number = f"\n{read_text(path)}".partition(f"\n{name} ")[2].partition("\n")[0]
+    return int(number) if number.isdecimal() else 0
 
 
 def read_number(path: str | Path) -> int:

@@ -123,18 +123,13 @@ def read_numbers(pid: int, cgroup: str) -> dict[str, Any]:
 
 def read_counters(groups: Groups) -> CounterSample | None:
     """CPU time and memory of a container, in a few reads; blocking. None if the container has ended."""
-    memory = groups.directory("memory")
-    details = _read_pairs(memory / "memory.stat")
     if groups.version == 1:
-        cpu_ns, held = (
-            usage.read_number(groups.directory("cpuacct") / "cpuacct.usage"),
-            usage.read_number(memory / "memory.usage_in_bytes"),
-        )
-        unneeded = details.get("total_inactive_file", 0)
+        held_file, unneeded_key = "memory.usage_in_bytes", "total_inactive_file"
     else:
-        cpu_ns = _read_pairs(groups.directory("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
-        held, unneeded = usage.read_number(memory / "memory.current"), details.get("inactive_file", 0)
-    ended = not (memory.is_dir() or groups.directory("cpuacct").is_dir())
+        held_file, unneeded_key = "memory.current", "inactive_file"
+    unneeded = usage.read_entry(groups.file("memory", "memory.stat"), unneeded_key)
+    cpu_ns, held = usage.cgroup_cpu_ns(groups), usage.read_number(groups.file("memory", held_file))
+    ended = not any(os.path.isdir(groups.file(controller, "")) for controller in ("memory", "cpuacct"))
     return None if ended else CounterSample(cpu_ns, max(0, held - unneeded))
 
 

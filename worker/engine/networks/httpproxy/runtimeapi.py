@@ -7,6 +7,7 @@ import csv
 import os
 import re
 from ipaddress import IPv4Address, IPv6Address
+from operator import itemgetter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,7 +19,6 @@ from worker.engine.networks.httpproxy.traffic import Outcomes, Responses
 RESPONSE_S = 10.0
 RESPONSE_BYTES = 64 << 20
 _PROMPT = b"\n> "
-_BELOW_500 = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx")
 _INNER_BACKENDS = (config.ONCE, secondtry.NAME)
 _MAINTENANCE = 0x01
 """In a server's `srv_admin_state`."""
@@ -58,6 +58,26 @@ class Counters(NamedTuple):
     """Responses that these servers have begun. The counts above include a response only when it has ended."""
     open: int = 0
     outcomes: Outcomes = Outcomes({}, 0, 0, 0)
+
+
+class _Stat(NamedTuple):
+    """Columns of `show stat`, by their names."""
+
+    stot: int = 0
+    scur: int = 0
+    econ: int = 0
+    eresp: int = 0
+    cli_abrt: int = 0
+    rtime_max: int = 0
+    hrsp_1xx: int = 0
+    hrsp_2xx: int = 0
+    hrsp_3xx: int = 0
+    hrsp_4xx: int = 0
+    hrsp_5xx: int = 0
+
+    @property
+    def below_500(self) -> int:
+        return self.hrsp_1xx + self.hrsp_2xx + self.hrsp_3xx + self.hrsp_4xx
 
 
 class Stream(NamedTuple):
@@ -180,10 +200,7 @@ class RuntimeApi:
     async def counters(self) -> dict[str, Counters]:
         """By backend."""
         backends_and_servers = await self.request("show stat -1 6 -1")
-        rows: dict[str, list[dict[str, str]]] = {}
-        for row in csv.DictReader(backends_and_servers.removeprefix("# ").splitlines()):
-            rows.setdefault(row["pxname"], []).append(row)
-        return {name: _sum_counters(own) for name, own in rows.items() if name not in _INNER_BACKENDS}
+        return _parse_counters(backends_and_servers)
 
     async def second_tries(self) -> dict[str, int]:
         """How many each backend has had. Empty for a process of release 0.6.0, which lacks the table."""
@@ -241,30 +258,37 @@ def _parse_silence(time_left: str) -> int:
     return config.SERVER_TIMEOUT_S - 60 * int(minutes) - int(seconds)
 
 
-def _sum_counters(rows: list[dict[str, str]]) -> Counters:
-    backend = [row for row in rows if row["svname"] == "BACKEND"]
-    servers = [row for row in rows if row["svname"] != "BACKEND"]
+def _parse_counters(table: str) -> dict[str, Counters]:
+    """An idle node does this more than anything else, so only the needed ones of about 200 columns are converted."""
+    rows = csv.reader(table.removeprefix("# ").splitlines())
+    header = next(rows, None)
+    if header is None:
+        return {}
+    pick = itemgetter(*map(header.index, ("pxname", "svname", *_Stat._fields)))
+    by_backend: dict[str, dict[str, _Stat]] = {}
+    for backend, server, *numbers in map(pick, filter(None, rows)):
+        if backend not in _INNER_BACKENDS:
+            by_backend.setdefault(backend, {})[server] = _Stat._make([int(number or 0) for number in numbers])
+    return {name: _sum_counters(servers.pop("BACKEND", _Stat()), servers) for name, servers in by_backend.items()}
 
-    def total(of: list[dict[str, str]], *names: str) -> int:
-        return sum(int(row[name] or 0) for row in of for name in names)
 
+def _sum_counters(backend: _Stat, servers: dict[str, _Stat]) -> Counters:
+    forwarded = sum(server.stot for server in servers.values())
     return Counters(
-        requests=total(backend, "stot"),
-        errors=total(backend, "hrsp_5xx"),
-        answered=total(backend, "hrsp_2xx", "hrsp_3xx", "hrsp_4xx"),
-        unconnected=total(backend, "econ"),
-        forwarded=total(servers, "stot"),
-        begun=total(servers, *_BELOW_500, "hrsp_5xx"),
-        open=total(backend, "scur"),
+        requests=backend.stot,
+        errors=backend.hrsp_5xx,
+        answered=backend.below_500 - backend.hrsp_1xx,
+        unconnected=backend.econ,
+        forwarded=forwarded,
+        begun=sum(server.below_500 + server.hrsp_5xx for server in servers.values()),
+        open=backend.scur,
         outcomes=Outcomes(
-            by_server={
-                row["svname"]: Responses(total([row], *_BELOW_500), total([row], "hrsp_5xx")) for row in servers
-            },
-            errors=total(backend, "hrsp_5xx"),
-            broken=total(backend, "econ", "eresp"),
-            slowest_s=total(backend, "rtime_max") / 1000,
-            forwarded=total(servers, "stot"),
-            open=total(backend, "scur"),
-            aborted=total(backend, "cli_abrt", "eresp"),
+            by_server={name: Responses(server.below_500, server.hrsp_5xx) for name, server in servers.items()},
+            errors=backend.hrsp_5xx,
+            broken=backend.econ + backend.eresp,
+            slowest_s=backend.rtime_max / 1000,
+            forwarded=forwarded,
+            open=backend.scur,
+            aborted=backend.cli_abrt + backend.eresp,
         ),
     )
