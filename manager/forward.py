@@ -84,6 +84,8 @@ class Raft(Protocol):
 
     async def read_barrier(self, timeout: float | None = 10.0) -> int: ...
 
+    def needs_read_barrier(self) -> bool: ...
+
     def disk_stall_s(self) -> float: ...
 
 
@@ -145,6 +147,8 @@ class LeaderLink:
 
     async def read_barrier(self) -> None:
         """Raises Unavailable when no leader with a majority answers, or this manager's disk hangs."""
+        if not self._raft.needs_read_barrier():
+            return
         wait = LeaderWait(self._raft)
         async with run_alongside(self._raft.read_barrier(None)) as read:
             while not (await asyncio.wait([read], timeout=READ_POLL_S))[0]:

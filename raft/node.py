@@ -1,8 +1,8 @@
 """The asyncio shell of a member: owns the core, and carries out each `Ready` in the only right order.
 
 Persist, then send, then apply (a leader's own messages go out at once, see raft/core/raft.py). While the writer thread
-persists, inputs go on into the core and gather for the next batch, so a single fsync carries many proposals. That thread
-also makes snapshots. Everything else happens on the event loop, so nothing here needs a lock.
+persists, inputs go on into the core and gather for the next batch, so a single fsync carries many proposals. It also
+makes snapshots. Everything else happens on the event loop, so nothing here needs a lock.
 
 Invariants: the state machine sees each committed entry once, in order. A proposal's caller hears of success only after
 the entry was applied here. A failing disk or state machine ends `run`, and with it this member.
@@ -473,6 +473,13 @@ class RaftNode:
             raise Unavailable("no leader responds: check that a majority of the managers is up") from None
         return index
 
+    def needs_read_barrier(self) -> bool:
+        """False for the only voter, once it has applied all that is committed: nobody else can know more."""
+        core, leading = self._core, self._core.leading
+        if not self._running or leading is None or core.membership.voters.keys() != {self.raft_id}:
+            return True
+        return self._applied < max(core.log.commit, leading.start)
+
     def _ask_read_point(self, context: int) -> None:
         self._core.read_index(context)
         self._flush_core_output()
@@ -529,6 +536,7 @@ class RaftNode:
             self.metrics.leaders += 1
             self._last_leader = now.leader_id
         self._leadership = now
+        self._reads.on_leader_change()
         self._leadership_changed.set()
         self._leadership_changed = asyncio.Event()
         log.info("raft leadership term=%d leader=%x is_leader=%s", now.term, now.leader_id, now.is_leader)

@@ -19,7 +19,9 @@ from raft.errors import NotLeader, fail
 if TYPE_CHECKING:
     from random import Random
 
-ASK_AGAIN_TICKS = 3
+ASK_AGAIN_TICKS, ASK_AGAIN_TICKS_MAX = 3, 48
+"""The pause doubles while no caller comes. Each question costs every member a round of heartbeats, so on starved
+members quick repetitions would delay the response further."""
 
 
 class ReadPoints:
@@ -60,6 +62,10 @@ class ReadPoints:
                 waiter.set_result(read.index)
         self._answered.set()
 
+    def on_leader_change(self) -> None:
+        """Questions to the former leader are lost."""
+        self._answered.set()
+
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
@@ -78,9 +84,16 @@ class ReadPoints:
                 del self._asked[context]
                 await asyncio.sleep(self._tick_s)
                 continue
+            await self._wait_for_answer(self._came)
+
+    async def _wait_for_answer(self, last_caller: int) -> None:
+        repetitions = sum(number == last_caller for number in self._asked.values()) - 1
+        for _ in range(min(2 ** max(repetitions, 0), ASK_AGAIN_TICKS_MAX // ASK_AGAIN_TICKS)):
             with suppress(TimeoutError):
                 async with asyncio.timeout(ASK_AGAIN_TICKS * self._tick_s):
                     await self._answered.wait()
+            if self._answered.is_set() or self._came > last_caller:
+                return
 
     def fail(self, error: Exception) -> None:
         """Nobody will answer any more."""

@@ -32,6 +32,9 @@ class Leads:
         await asyncio.sleep(self.read_s)
         return 0
 
+    def needs_read_barrier(self) -> bool:
+        return True
+
     def disk_stall_s(self) -> float:
         return self.stall_s
 

@@ -22,6 +22,7 @@ from api.server.routers import task_container
 from manager import tunnels
 from tests.support.waiting import DEADLINE_S
 from tests.unit.manager.swarm import Host, Swarm, service_spec
+from worker.agent import tunnels as node_tunnels
 
 
 class Node:
@@ -119,6 +120,20 @@ async def test_requests_and_responses_pass_through_a_tunnel(world: World) -> Non
         {"Container": world.container_id, "Query": "ps_args=-e%26f"},
     )
     assert await world.get("top?bad=1") == (404, {"message": "no such thing"})
+
+
+async def test_tunnels_share_a_connection_that_lasts_until_the_last_one_ends(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(node_tunnels, "SHARE_S", 0)
+    async with world.client.get(f"http://x/containers/task/{world.task_id}/stats") as stream:
+        await stream.content.readexactly(500_000)
+        channels, forward = [], node_tunnels.forward
+        monkeypatch.setattr(node_tunnels, "forward", lambda *args: channels.append(args[1]) or forward(*args))
+        monkeypatch.setattr(node_tunnels, "SHARE_S", DEADLINE_S)
+        assert [(await world.get("top"))[0] for _ in range(3)] == [200] * 3
+        assert channels == [channels[0]] * 3
+        await stream.content.readexactly(1_000_000)
 
 
 async def test_an_exec_id_cannot_alter_the_request(world: World) -> None:

@@ -338,6 +338,13 @@ async def test_a_leader_whose_disk_hangs_lets_another_lead(group: Group) -> None
     await group.agree("a", "1")
 
 
+@pytest.mark.parametrize(("size", "needed"), [(1, [False]), (2, [True, True])])
+async def test_only_a_sole_voter_reads_without_a_barrier(group: Group, size: int, needed: list[bool]) -> None:
+    await group.grow(size)
+    await group.propose(b"a=1")
+    assert [host.node.needs_read_barrier() for host in group.hosts] == needed
+
+
 async def test_large_entries_are_compacted_by_their_bytes(group: Group) -> None:
     await group.grow(1)
     (host,) = group.hosts

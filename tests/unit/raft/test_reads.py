@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from base.supervise import run_alongside
 from raft.core.messages import ReadState
 from raft.reads import ReadPoints
 from tests.support.waiting import DEADLINE_S
@@ -57,6 +58,21 @@ async def test_a_read_response_still_counts_after_the_request_was_repeated(leade
         reads.on_answer(ReadState(context=first, index=7))
         async with asyncio.timeout(DEADLINE_S):
             assert await caller == 7
+
+
+@pytest.mark.virtual_time
+async def test_a_question_is_repeated_less_often_until_a_caller_or_a_leader_comes() -> None:
+    leader = Leader()
+    reads = ReadPoints(leader.ask, 0.1, random.Random(1))
+    async with run_alongside(reads.run()), run_alongside(reads.latest()):
+        await asyncio.sleep(10)
+        assert len(leader.questions) == 6
+        reads.on_leader_change()
+        await asyncio.sleep(0.01)
+        assert len(leader.questions) == 7
+        async with run_alongside(reads.latest()):
+            await asyncio.sleep(0.31)
+            assert len(leader.questions) == 8
 
 
 async def test_a_read_waits_for_a_request_that_was_sent_after_it_began(leader: Leader, reads: ReadPoints) -> None:
