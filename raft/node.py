@@ -182,6 +182,8 @@ class RaftNode:
             # A late loop skips ticks: its own delay is no silence of others.
             due = max(due + self._config.tick_s, loop.time())
             await asyncio.sleep(due - loop.time())
+            if self._core.leading is not None:
+                self._core.leading.note_skipped_ticks(int((loop.time() - due) / self._config.tick_s))
             self._core.tick()
             if stall_s := self.disk_stall_s():
                 self._slow_write = loop.time(), stall_s

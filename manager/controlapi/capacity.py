@@ -44,7 +44,7 @@ def check_size(spec: ServiceSpec) -> None:
         "mounts": container.mounts,
     }
     causes = [
-        f": most of it are its {len(part)} {name}" for name, part in parts.items() if len(encode(part)) > size / 2
+        f": its {len(part)} {name} take most of it" for name, part in parts.items() if len(encode(part)) > size / 2
     ]
     raise InvalidArgument(f"the service's spec is too large ({size} bytes, at most {SPEC_BYTES_MAX}){''.join(causes)}")
 

@@ -92,6 +92,10 @@ class Leadership:
         if self._heartbeat_age >= (limits.idle_heartbeat_ticks if is_idle else limits.heartbeat_tick):
             self._send_heartbeats()
 
+    def note_skipped_ticks(self, count: int) -> None:
+        """The followers have counted them, so the next heartbeat must not wait for as many more."""
+        self._heartbeat_age += count
+
     def active(self) -> set[int]:
         """Members that were heard within an election timeout and can follow, and this member."""
         heard = {

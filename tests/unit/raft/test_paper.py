@@ -640,3 +640,5 @@ def test_idle_heartbeats_are_rarer_but_a_commit_is_announced_as_soon(election_ti
     net.raft(1).propose(b"a")
     net.work(1)
     assert [ticks_until_heartbeat(), ticks_until_heartbeat()] == [2, idle_ticks]
+    net.raft(1).leading.note_skipped_ticks(idle_ticks)  # a late loop has kept the followers waiting already
+    assert ticks_until_heartbeat() == 1

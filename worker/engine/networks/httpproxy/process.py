@@ -226,7 +226,8 @@ class HaproxyProcess:
 
     async def counters(self) -> dict[str, Counters]:
         """By pool, for those that have had a request."""
-        counts = await self.api.counters()
+        backends = config.backends_in(self._routes)
+        counts = await self.api.counters(set(backends.values()))
         # A request with two tries counts once, so the second tries are subtracted. They are read after the requests:
         # otherwise one that came between the two readings would count as a request of its own.
         for name, repeated in (await self.api.second_tries()).items():
@@ -235,7 +236,7 @@ class HaproxyProcess:
                 self._requests[name] = max(counts[name].requests - repeated, self._requests.get(name, 0))
                 outcomes = counts[name].outcomes._replace(repeated=repeated)
                 counts[name] = counts[name]._replace(requests=self._requests[name], outcomes=outcomes)
-        return {pool: counts[name] for pool, name in config.backends_in(self._routes).items() if counts[name].requests}
+        return {pool: counts[name] for pool, name in backends.items() if counts[name].requests}
 
     async def open_requests(self) -> tuple[list[OpenRequest], set[str]]:
         """Those that wait for the start of a response or for the rest of a page, and the ids of the others."""

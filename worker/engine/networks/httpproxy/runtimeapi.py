@@ -6,6 +6,7 @@ import asyncio
 import csv
 import os
 import re
+from collections.abc import Container
 from ipaddress import IPv4Address, IPv6Address
 from operator import itemgetter
 from pathlib import Path
@@ -197,10 +198,11 @@ class RuntimeApi:
                 checks.counts[key] = int(count)
         return checks
 
-    async def counters(self) -> dict[str, Counters]:
-        """By backend."""
-        backends_and_servers = await self.request("show stat -1 6 -1")
-        return _parse_counters(backends_and_servers)
+    async def counters(self, backends: Container[str] | None = None) -> dict[str, Counters]:
+        """Of these backends, or of all. A process has over a hundred spare ones."""
+        header, *rows = (await self.request("show stat -1 6 -1")).removeprefix("# ").split("\n")
+        wanted = [row for row in rows if backends is None or row.partition(",")[0] in backends]
+        return _parse_counters([header, *wanted]) if wanted else {}
 
     async def second_tries(self) -> dict[str, int]:
         """How many each backend has had. Empty for a process of release 0.6.0, which lacks the table."""
@@ -258,15 +260,12 @@ def _parse_silence(time_left: str) -> int:
     return config.SERVER_TIMEOUT_S - 60 * int(minutes) - int(seconds)
 
 
-def _parse_counters(table: str) -> dict[str, Counters]:
+def _parse_counters(lines: list[str]) -> dict[str, Counters]:
     """An idle node does this more than anything else, so only the needed ones of about 200 columns are converted."""
-    rows = csv.reader(table.removeprefix("# ").splitlines())
-    header = next(rows, None)
-    if header is None:
-        return {}
+    header, *rows = csv.reader(lines)
     pick = itemgetter(*map(header.index, ("pxname", "svname", *_Stat._fields)))
     by_backend: dict[str, dict[str, _Stat]] = {}
-    for backend, server, *numbers in map(pick, filter(None, rows)):
+    for backend, server, *numbers in map(pick, rows):
         if backend not in _INNER_BACKENDS:
             by_backend.setdefault(backend, {})[server] = _Stat._make([int(number or 0) for number in numbers])
     return {name: _sum_counters(servers.pop("BACKEND", _Stat()), servers) for name, servers in by_backend.items()}
