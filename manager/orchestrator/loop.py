@@ -83,10 +83,9 @@ class Orchestrator:
             examined = 0
             while self._dirty and not batch.full and examined < STEP_TASKS:
                 del self._dirty[service_id := next(iter(self._dirty))]
-                tasks = batch.view.tasks_of_service(service_id)
-                examined += 1 + len(tasks)
+                examined += 1 + len(batch.view.tasks_of_service(service_id))
                 with batch.isolate_errors(service_id) as outcome:
-                    self._write_plan(service_id, self._plan_service(service_id, tasks, batch, nodes), batch)
+                    self._write_plan(service_id, self._plan_service(service_id, batch, nodes), batch)
                 if outcome.failed:
                     self._wake_at[service_id] = batch.now + PLAN_AGAIN_S * NS
 
@@ -107,7 +106,8 @@ class Orchestrator:
         if batch.full:
             self._mark([service_id])
 
-    def _plan_service(self, service_id: str, tasks: list[Task], batch: Batch, nodes: dict[str, Node]) -> ServicePlan:
+    def _plan_service(self, service_id: str, batch: Batch, nodes: dict[str, Node]) -> ServicePlan:
+        tasks = batch.view.tasks_of_service(service_id)
         service = batch.view.get(Service, service_id)
         self._wake_at.pop(service_id, None)
         self._following.discard(service_id)
