@@ -249,3 +249,7 @@ class ClusterBackend(Protocol):
     async def unlock(self, unlock_key: str) -> None:
         """Come back to a swarm with autolock. Raises Conflict when nothing is locked, Unauthorized for a wrong key."""
         ...
+
+    async def store_lock(self) -> None:
+        """Returns once this manager's files are locked or unlocked as the swarm's spec says."""
+        ...

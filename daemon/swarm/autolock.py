@@ -47,10 +47,14 @@ class Autolock:
         await _wait_until_current(manager)
         async with manager.store.watch(("clusters",)) as watch:
             while True:
-                cluster = manager.store.view().cluster()
-                if cluster is not None:
-                    await self._disk.run(self._apply_unlock_key, cluster.unlock_key, manager.reseal)
+                await self.apply(manager)
                 await watch.next()
+
+    async def apply(self, manager: Manager) -> None:
+        """Returns once the files have the lock that this manager's store has now."""
+        cluster = manager.store.view().cluster()
+        if cluster is not None:
+            await self._disk.run(self._apply_unlock_key, cluster.unlock_key, manager.reseal)
 
     async def release(self) -> None:
         """Unlock the files of a worker: autolock is for managers alone."""

@@ -239,6 +239,7 @@ class Membership:
             await member.wait_ready(OWN_MANAGER_S)
             if member.manager is not None:
                 await member.manager.wait_until_settled()
+                await member.store_lock()
         except Unavailable as error:  # the swarm exists all the same, and `docker info` shows the fault
             log.warning("this node cannot reach its own manager reason=%s", error)
         return member.identity.node_id
@@ -306,6 +307,7 @@ class Membership:
         await member.wait_ready()
         if member.manager is not None:
             await member.manager.wait_until_settled()
+            await member.store_lock()
 
     async def leave(self, *, force: bool) -> None:
         """Leave the swarm, and remove the containers of the swarm's tasks from this node."""

@@ -300,6 +300,12 @@ class SwarmMember:
 
         await self._disk.run(write)
 
+    async def store_lock(self) -> None:
+        """Before the response to a request that may have changed autolock. After a crash, the key that the user has
+        been given must open the files."""
+        if self.manager is not None:
+            await self._autolock.apply(self.manager)
+
     def _write_state(self) -> None:
         """The state at the time of the write, which may have waited for others. Blocks."""
         write_state(self._directory, self.state)

@@ -130,6 +130,10 @@ class Swarm:
     async def unlock(self, unlock_key: str) -> None:
         await (await self._load()).unlock(unlock_key)
 
+    async def store_lock(self) -> None:
+        if self._member is not None:
+            await self._member.store_lock()
+
     def clock(self) -> ClockSeen | None:
         """How this node's clock stands to the leading manager's; None while that is not known."""
         return self._member.agent.clock if self._member is not None else None

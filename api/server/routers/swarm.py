@@ -45,6 +45,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
             rotate_manager_token=parse_boolean(request, "rotateManagerToken"),
             rotate_unlock_key=parse_boolean(request, "rotateManagerUnlockKey"),
         )
+        await backend.store_lock()
         return empty_response(200)
 
     async def unlock_key(request: web.Request) -> web.StreamResponse:

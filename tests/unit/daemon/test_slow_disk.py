@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.cluster import SwarmInit
+from ca.autolock import MARK
 from daemon.swarm.state import read_state
 from manager.cluster import raftkeys
 from tests.support.waiting import eventually
@@ -58,7 +59,8 @@ async def test_founding_locking_and_unlocking(tmp_path, syncs):
         cluster = await control.get_cluster()
         locked = replace(cluster.spec.encryption_config, auto_lock_managers=True)
         await control.update_cluster(replace(cluster.spec, encryption_config=locked), cluster.meta.version)
-        await eventually((node.directory / "certificates/swarm-lock.json").exists)
+        await membership.member.store_lock()
+        assert (node.directory / "certificates/swarm-node.key").read_bytes().startswith(MARK)
         key = (await control.get_cluster()).unlock_key
     (node.directory / "state.json").unlink()  # it is repaired from its copy
     async with node.up() as membership:

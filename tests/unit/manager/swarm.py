@@ -136,6 +136,9 @@ class Host:
     async def leave(self, *, force: bool) -> None:
         raise errors.NotSupported("not in this test")
 
+    async def store_lock(self) -> None:
+        """It has no lock."""
+
     async def unlock(self, unlock_key: str) -> None:
         raise errors.NotSupported("not in this test")
 
