@@ -1,8 +1,8 @@
 """The asyncio shell of a member: owns the core, and carries out each `Ready` in the only right order.
 
 Persist, then send, then apply (a leader's own messages go out at once, see raft/core/raft.py). While the writer thread
-persists, inputs go on into the core and gather for the next batch, so a single fsync carries many proposals. Everything
-else happens on the event loop, so nothing here needs a lock.
+persists, inputs go on into the core and gather for the next batch, so a single fsync carries many proposals. It also
+makes snapshots. Everything else happens on the event loop, so nothing here needs a lock.
 
 Invariants: the state machine sees each committed entry once, in order. A proposal's caller hears of success only after
 the entry was applied here. A failing disk or state machine ends `run`, and with it this member.
@@ -40,8 +40,6 @@ log = logging.getLogger(__name__)
 GATHER_S, GATHER_MAX_S = 0.0005, 0.005
 """Delay of a new proposal for each proposal under way, and the total limit. So many concurrent proposals share messages
 and fsyncs, which cost more than the entries; a lone proposal goes at once."""
-SLOW_WRITE_TIMEOUTS = 2
-"""A write is slow once it has waited for this many election timeouts."""
 SLOW_WRITE_MEMORY_S = 60.0
 
 
@@ -184,6 +182,8 @@ class RaftNode:
             # A late loop skips ticks: its own delay is no silence of others.
             due = max(due + self._config.tick_s, loop.time())
             await asyncio.sleep(due - loop.time())
+            if self._core.leading is not None:
+                self._core.leading.note_skipped_ticks(int((loop.time() - due) / self._config.tick_s))
             self._core.tick()
             if stall_s := self.disk_stall_s():
                 self._slow_write = loop.time(), stall_s
@@ -197,11 +197,10 @@ class RaftNode:
     def _maybe_yield_leadership(self) -> None:
         """A leader with a hanging disk sends heartbeats but can't answer its callers: let another member lead. If
         all disks are slow, an election would only add to the wait."""
-        leading = self._core.leading
-        if leading is None or not self.disk_stall_s():
+        if self._core.leading is None or not self.disk_stall_s():
             return
         outcome = "no other member has a faster disk"
-        successor = leading.prompt_voter()
+        successor = self._core.faster_voter()
         if successor != NOBODY:
             self._core.transfer(successor)
             outcome = "handing leadership over"
@@ -213,11 +212,7 @@ class RaftNode:
         """For how long a write of the log has been waiting for the disk; 0 below two election timeouts."""
         since = self._writing_since
         waited_s = 0.0 if since is None else asyncio.get_running_loop().time() - since
-        return (
-            waited_s
-            if waited_s >= SLOW_WRITE_TIMEOUTS * self._config.limits.election_tick * self._config.tick_s
-            else 0.0
-        )
+        return waited_s if waited_s >= self._config.limits.slow_disk_ticks * self._config.tick_s else 0.0
 
     def slow_write_s(self) -> float:
         """The wait of the present write, or else of the latest slow one within `SLOW_WRITE_MEMORY_S`. Otherwise 0."""
@@ -326,7 +321,7 @@ class RaftNode:
                 index=self._applied,
                 term=term,
                 membership=core.log.history.at(self._applied),
-                data=self._machine.snapshot(),
+                data=await self._writer.run(self._machine.snapshot),  # only this task applies, so nothing changes
             )
             base_index, base_term = core.log.base_for(snapshot.index, keep)
             kept = self._config.keep_old_snapshots
@@ -463,7 +458,7 @@ class RaftNode:
 
     # Reads
 
-    async def read_barrier(self, timeout: float = 10.0) -> int:
+    async def read_barrier(self, timeout: float | None = 10.0) -> int:
         """Wait until local state holds everything acknowledged anywhere before this call.
 
         Returns an index reached by the local state. Works on every member.
@@ -479,6 +474,13 @@ class RaftNode:
         except TimeoutError:
             raise Unavailable("no leader responds: check that a majority of the managers is up") from None
         return index
+
+    def needs_read_barrier(self) -> bool:
+        """False for the only voter, once it has applied all that is committed: nobody else can know more."""
+        core, leading = self._core, self._core.leading
+        if not self._running or leading is None or core.membership.voters.keys() != {self.raft_id}:
+            return True
+        return self._applied < max(core.log.commit, leading.start)
 
     def _ask_read_point(self, context: int) -> None:
         self._core.read_index(context)
@@ -536,6 +538,7 @@ class RaftNode:
             self.metrics.leaders += 1
             self._last_leader = now.leader_id
         self._leadership = now
+        self._reads.on_leader_change()
         self._leadership_changed.set()
         self._leadership_changed = asyncio.Event()
         log.info("raft leadership term=%d leader=%x is_leader=%s", now.term, now.leader_id, now.is_leader)

@@ -16,8 +16,9 @@ import msgspec
 from api.client.aio import AsyncClient
 from api.errors import InvalidArgument
 from api.types.labels import STACK_LABEL
+from api.types.secret import DATA_BYTES
 from api.types.swarm_views import SpecView
-from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
+from manager.controlapi.secrets import NAME_LENGTH_MAX
 
 SOURCE: Final = "shoal.stack.file"
 """Label of such a config, with one of the next two values."""

@@ -92,6 +92,10 @@ class Leadership:
         if self._heartbeat_age >= (limits.idle_heartbeat_ticks if is_idle else limits.heartbeat_tick):
             self._send_heartbeats()
 
+    def note_skipped_ticks(self, count: int) -> None:
+        """The followers have counted them, so the next heartbeat must not wait for as many more."""
+        self._heartbeat_age += count
+
     def active(self) -> set[int]:
         """Members that were heard within an election timeout and can follow, and this member."""
         heard = {
@@ -331,7 +335,7 @@ class Leadership:
 
     def prompt_voter(self) -> int:
         """A voter whose disk has kept up for two election timeouts, or NOBODY."""
-        ticks = 2 * self._raft.limits.election_tick
+        ticks = self._raft.limits.slow_disk_ticks
         voters = [peer for peer in self._raft.membership.voters if peer in self.progress and peer in self.active()]
         prompt = [peer for peer in voters if self.progress[peer].prompt >= ticks]
         return max(prompt, key=lambda peer: self.progress[peer].match, default=NOBODY)
