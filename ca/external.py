@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
 from api.errors import Unavailable
-from api.rules.logins import origin_of
+from api.rules.wording.logins import origin_of
 from api.types.swarm import ExternalCA
 from base import decoding
 from base.tlsclient import system_context

@@ -12,8 +12,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotInSwarm, Unavailable
-from api.rules import addressusage
-from api.rules.esp import is_requested
+from api.rules.network import addressusage
+from api.rules.network.esp import is_requested
 from api.server.backends import ClusterBackend, ControlBackend
 from api.server.convert.network import list_members, list_peers, list_services
 from api.server.convert.overlay import network_spec, node_network_view, overlay_view, unused_subnets

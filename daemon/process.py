@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, NoReturn, TextIO
 import uvloop
 
 from api.errors import Conflict, Internal, InvalidArgument, ShoalError
-from api.rules.architectures import why_unsupported
+from api.rules.specs.architectures import why_unsupported
 from base import diskerrors, faultpoint, libc, logsetup, openfiles, privileges, tlsclient
 from base.privileges import Capability
 from base.supervise import OnFailure, TaskOwner, exit_handlers

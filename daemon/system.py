@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from api.rules.architectures import architecture_of
+from api.rules.specs.architectures import architecture_of
 from api.types import genericresource
 from api.types.auth import AuthConfig
 from api.types.objects import NodeDescription

@@ -14,7 +14,7 @@ from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 from api.errors import InvalidArgument, NotFound, ShoalError
-from api.rules.ipam import AddressPools
+from api.rules.network.ipam import AddressPools
 from api.server import tls
 from api.types.container import LogConfig
 from api.types.network import NetworkCreate

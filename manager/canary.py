@@ -11,7 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules import httplabels, runoptions, secretenv
+from api.rules.labels import httplabels, runoptions, secretenv
 from api.types.labels import CANARY
 from api.types.labelstate import CanaryStatus
 from api.types.objects import Service, Task

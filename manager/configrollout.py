@@ -12,8 +12,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from api.rules import secretenv
-from api.rules.specparts import with_container
+from api.rules.labels import secretenv
+from api.rules.specs.specparts import with_container
 from api.types.labels import BACKUP_SECRET
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, Kind, Secret

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.rules import httplabels, runoptions
+from api.rules.labels import httplabels, runoptions
 from api.types.objects import Service, Task
 from manager import canary
 from manager.data import homes

@@ -10,8 +10,10 @@ from collections.abc import Callable, Collection, Sequence
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
-from api.rules import accesscontrol, constraints, httplabels, publishing, rollbacks, runoptions
-from api.rules.references import VERSION_OF
+from api.rules.labels import accesscontrol, httplabels, publishing, runoptions
+from api.rules.labels.references import VERSION_OF
+from api.rules.specs import constraints
+from api.rules.stacks import rollbacks
 from api.types.labels import BUILD_KEY
 from api.types.lease import is_exclusive
 from api.types.objects import Node, Service, Task, TaskState, UpdateStatus
@@ -287,7 +289,7 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
 
 
 def spec_after_failure(service: Service, find_taken_hosts: Callable[[ServiceSpec], Collection[str]]) -> ServiceSpec:
-    """What an automatic rollback restores, by the rule of `api.rules.rollbacks`."""
+    """What an automatic rollback restores, by the rule of `api.rules.stacks.rollbacks`."""
     earlier = canary.rollback_target(service) or service.spec
     earlier = rollbacks.without_hosts(earlier, find_taken_hosts(earlier), service.spec)
     return rollbacks.with_safeguards(earlier, service.spec)

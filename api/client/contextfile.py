@@ -8,7 +8,7 @@ import msgspec
 
 from api.client.target import Target, context_file
 from api.errors import InvalidArgument
-from api.rules.managerlist import METADATA_KEY, ManagerList
+from api.rules.network.managerlist import METADATA_KEY, ManagerList
 from base import decoding
 from base.atomicfile import write_durably
 

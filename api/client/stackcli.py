@@ -15,7 +15,7 @@ from pathlib import Path
 
 from api.client import uiuser
 from api.errors import Cancelled, InvalidArgument, NotFound, Unavailable
-from api.rules import confirmedplan
+from api.rules.stacks import confirmedplan
 from api.types.audit import UI_USER_HEADER
 from base import interpreter
 from base.programs import quote_last_line

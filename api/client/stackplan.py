@@ -15,7 +15,7 @@ from pathlib import Path
 from api.client.client import Client
 from api.client.dryrun import Change, DryRun
 from api.client.stackcli import run_docker_stack
-from api.rules.specdiff import describe_differences
+from api.rules.specs.specdiff import describe_differences
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 

@@ -18,7 +18,7 @@ from aiohttp import web
 from aiohttp.web_urldispatcher import SystemRoute, UrlMappingMatchInfo
 
 from api import errors
-from api.rules.descriptions import hide_quotation
+from api.rules.wording.descriptions import hide_quotation
 from api.server import origins
 from api.server.access.control import AccessControl
 from api.server.access.identity import Role

@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from api.errors import InvalidArgument, NotSupported
-from api.rules.networkcheck import is_family_enabled
+from api.rules.network.networkcheck import is_family_enabled
 from api.types.container import DEVICE_LIMITS, CreateBody, CreateOptions, HostConfig, UpdateBody
 from api.types.endpoint import EndpointSettings
 from api.types.mount import Mount

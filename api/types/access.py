@@ -45,8 +45,8 @@ class VersionKey(Api, kw_only=True):
 
     key: bytes
     names: dict[str, str] = {}
-    """The versions that the requested stack has, by `api.rules.references.compute_fingerprint`. A stack's certificate
-    has another key than administrators, and both must find the same version."""
+    """The versions that the requested stack has, by `api.rules.labels.references.compute_fingerprint`. A stack's
+    certificate has another key than administrators, and both must find the same version."""
 
 
 class ClientAuthority(Record, frozen=True, kw_only=True):
@@ -70,7 +70,7 @@ class ApiClient(Record, frozen=True, kw_only=True):
     address: str
     """At which it reaches a manager. The managers' certificates must have it."""
     stack: str = ""
-    """For the role `STACK`, as `api.rules.grants.Scope.stacks`."""
+    """For the role `STACK`, as `api.rules.access.grants.Scope.stacks`."""
     grants: list[str] = []
     suspended_expiry: int = 0
     """After a restore, until an administrator resumes the certificate: the `expires_at` that it then gets back. That

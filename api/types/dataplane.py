@@ -2,7 +2,7 @@
 assignments, and put into the kernel by the engine.
 
 An overlay travels as an `Overlay` and an `OverlayService` for each of its services. MAC addresses are left out: they
-follow from the addresses (`api.rules.ipam.mac_of`).
+follow from the addresses (`api.rules.network.ipam.mac_of`).
 """
 
 from __future__ import annotations
@@ -115,7 +115,8 @@ class OverlayPort(Record, frozen=True, kw_only=True):
     published: int
     target: int
     at: str = ""
-    """Addresses of nodes (`api.rules.publishing`); empty: all. Only in `OverlayService.placed`, likewise the next."""
+    """Addresses of nodes (`api.rules.labels.publishing`); empty: all. Only in `OverlayService.placed`, likewise the
+    next."""
     proxied: bool = False
 
 

@@ -113,8 +113,8 @@ class HeartbeatResponse(Record, frozen=True, kw_only=True):
     running: list[str] | None = None
     """The IDs that `compare` asks for; None from managers of an older release."""
     restarts_except: list[str] | None = None
-    """Without a manager, the node may restart containers (`api.rules.localrestarts`), except those of these services.
-    None while a manager runs an older release."""
+    """Without a manager, the node may restart containers (`api.rules.specs.localrestarts`), except those of these
+    services. None while a manager runs an older release."""
     node_addresses: list[str] | None = None
     """Those of all nodes, if they differ from `NetworkUsage.node_addresses_digest`."""
 

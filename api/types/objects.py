@@ -74,8 +74,8 @@ class EngineDescription(Record, frozen=True, kw_only=True):
 
 
 class SendingKey(Record, frozen=True, kw_only=True):
-    """A node's own secret: its keys for sending on encrypted networks follow from it (api/rules/esp.py). Never logged,
-    and in no response of the API."""
+    """A node's own secret: its keys for sending on encrypted networks follow from it (api/rules/network/esp.py). Never
+    logged, and in no response of the API."""
 
     spi: int
     secret: bytes
@@ -112,7 +112,7 @@ class NodeDescription(Record, frozen=True, kw_only=True):
     """Where the other managers would connect to it as a manager; empty from earlier releases."""
     generic_resources: list[GenericResource] = []
     service_options: bool = False
-    """Whether services may have options of `docker run` here (api.rules.runoptions)."""
+    """Whether services may have options of `docker run` here (api.rules.labels.runoptions)."""
     data_path_mtu: int = 0
     """The smallest MTU on the paths from this node to other nodes; 0 from earlier releases."""
     wireguard: WireGuardReport | None = None
@@ -383,9 +383,9 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     closed_ports: list[int] = []
     """Of a running task: the routed ports that refused a connection when its node last tried."""
     wait: WaitCause | None = None
-    """What `err` says that a pending task waits for. Read it with `api.rules.waits`."""
+    """What `err` says that a pending task waits for. Read it with `api.rules.wording.waits`."""
     restarts: list[LocalRestart] = []
-    """The first one and the latest ones (`api.rules.localrestarts`)."""
+    """The first one and the latest ones (`api.rules.specs.localrestarts`)."""
     open_ports: list[int] = []
     """Of a running task of `shoal deploy`: the `Task.tcp_targets` on which it listened when its node last looked."""
     held: HeldTimes | None = None

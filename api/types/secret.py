@@ -22,7 +22,7 @@ class DependencySpec(Spec, frozen=True, kw_only=True):
     data: bytes = b""
     """Base64 in JSON."""
     templating: Driver | None = None
-    """`golang`: the data is filled in for each task (api.rules.templates)."""
+    """`golang`: the data is filled in for each task (api.rules.specs.templates)."""
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(name={self.name!r}, {len(self.data)} bytes)"

@@ -483,7 +483,7 @@ class NetworkSpec(Spec, frozen=True, kw_only=True):
     ipam_options: IPAMOptions = IPAMOptions()
     ipv6: bool = msgspec.field(name="EnableIPv6", default=False)
     of_nodes: bool = False
-    """Each node makes the network for itself, and gives the addresses (api.rules.nodenetworks)."""
+    """Each node makes the network for itself, and gives the addresses (api.rules.network.nodenetworks)."""
     config_from: str = ""
     """The network with the settings, on each of these nodes."""
 

@@ -87,7 +87,8 @@ class NetworkUsage(Record, frozen=True, kw_only=True):
     narrowest: list[str] = []
     """The underlay addresses of the nodes with the smallest path MTU, if other paths have a larger one."""
     node_addresses_digest: int | None = None
-    """Of the addresses of all nodes, as this one knows them (`api.rules.nodeaddresses`). None: it has no firewall."""
+    """Of the addresses of all nodes, as this one knows them (`api.rules.network.nodeaddresses`). None: it has no
+    firewall."""
 
 
 class NodeUsage(Record, frozen=True, kw_only=True):

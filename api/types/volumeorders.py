@@ -85,7 +85,7 @@ class Repository(Record, frozen=True, kw_only=True):
 
     location: str
     credentials: bytes
-    """The content of the secret (`api.rules.backups`). Never logged."""
+    """The content of the secret (`api.rules.volumes.backups`). Never logged."""
     read_only: bool = False
     """In a rehearsal, whose repositories belong to the site that still runs."""
 

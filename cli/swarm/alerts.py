@@ -14,7 +14,7 @@ import msgspec
 from api.client.client import Client, segment
 from api.client.responses import decode
 from api.errors import InvalidArgument, Unavailable
-from api.rules import discord
+from api.rules.wording import discord
 from api.types.alerts import ALL, TYPES, AlertsReport, DeliveryResult, ReceiverBody, SettingsBody, SilenceBody
 from api.types.overview import Problem, ProblemEntry
 from base.clock import NS, parse_duration

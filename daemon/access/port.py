@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.errors import ShoalError
-from api.rules.managerlist import list_public_hosts
+from api.rules.network.managerlist import list_public_hosts
 from api.server import tls
 from api.server.app import App
 from api.types.access import ACCESS_PORT, NO_LEADER, ApiClient, ClientAuthority

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, ip_address, ip_interface
 
 from api.errors import InvalidArgument
-from api.rules.ipam import make_subnet, make_subnet6
+from api.rules.network.ipam import make_subnet, make_subnet6
 from worker.engine.networks.config import NetworkConfig
 
 MTUS = range(68, 65536)

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules.ipam import AddressPools
+from api.rules.network.ipam import AddressPools
 from api.types.peers import PEER_PORT
 from base.hostsocket import DEFAULT_HOST
 from daemon import version

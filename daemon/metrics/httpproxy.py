@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.httpproxy import HttpCertificate
 from api.types.objects import Node, Service
 from api.types.usage import NodeUsage

@@ -7,7 +7,7 @@ import asyncio
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound, ShoalError
-from api.rules import backups
+from api.rules.volumes import backups
 from api.types.site import (
     DEFAULT_KEEP,
     KEEP_ALL,

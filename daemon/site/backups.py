@@ -16,7 +16,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, OutOfSequence, ShoalError, Unavailable
-from api.rules.logins import without_logins
+from api.rules.wording.logins import without_logins
 from api.types.objects import Service
 from api.types.site import SiteBackup
 from api.types.volumepeers import Snapshot

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from api.rules.backups import format_retention_flags
+from api.rules.volumes.backups import format_retention_flags
 from base.clock import parse_time
 from base.text import parse_whole_number
 from manager.site.snapshots import SiteSnapshot

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from api.errors import Conflict, Internal, InvalidArgument, NotInSwarm, ShoalError, Unauthorized, Unavailable
 from api.rpc.swarm_methods import DISPATCHER_ATTACH, DISPATCHER_DETACH
-from api.rules.pools import parse_pool_settings
+from api.rules.network.pools import parse_pool_settings
 from api.server.backends import NOT_A_MANAGER, WORKER_NOT_A_MANAGER
 from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.dispatch import AttachRequest, AttachResponse, DetachRequest

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from api.client.aio import AsyncClient
-from api.rules.drain import describe_outage, has_data
+from api.rules.wording.drain import describe_outage, has_data
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SpecBody, TaskView
 from api.types.volumelocations import LOCATION_LABEL

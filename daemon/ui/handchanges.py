@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.rules.origin import inherit_origin
-from api.rules.revisiondiff import Change, list_changes
-from api.rules.rollbackdata import with_present_data
-from api.rules.rollbacks import with_safeguards
+from api.rules.labels.origin import inherit_origin
+from api.rules.stacks.revisiondiff import Change, list_changes
+from api.rules.stacks.rollbackdata import with_present_data
+from api.rules.stacks.rollbacks import with_safeguards
 from api.types.labels import SCHEDULE
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec

@@ -25,7 +25,7 @@ from api.client.stackcli import FILE, has_compose, run_docker_stack, run_shoal
 from api.client.stackplan import dry_run, evaluate, format_plan
 from api.client.target import Target
 from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable, Upstream
-from api.rules import confirmedplan, revisiondiff
+from api.rules.stacks import confirmedplan, revisiondiff
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
 from api.types.stacks import ONE_OFF_LABEL, StackHistory

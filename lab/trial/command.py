@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from api.errors import Conflict, InvalidArgument, ShoalError
-from api.rules.sshaddress import parse_destination
+from api.rules.network.sshaddress import parse_destination
 from cli import output
 from cli.consent import confirm
 from cli.main import INTERRUPTED_STATUS

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.rules.grants import Scope, check_grant, check_stacks
+from api.rules.access.grants import Scope, check_grant, check_stacks
 from api.types.access import (
     ADMIN,
     CERTIFICATE_LABEL,

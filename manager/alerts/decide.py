@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import asdict, replace
 
-from api.rules.descriptions import problem_reason
-from api.rules.logins import without_logins
+from api.rules.wording.descriptions import problem_reason
+from api.rules.wording.logins import without_logins
 from api.types.alerts import ALL, FIRING, RESOLVED, Incident, Mailbox, Message, Silence
 from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service

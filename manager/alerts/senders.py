@@ -14,7 +14,7 @@ from urllib.parse import unquote, urlsplit
 import aiohttp
 from msgspec.structs import replace
 
-from api.rules import discord
+from api.rules.wording import discord
 from api.types.alerts import Destination, Message
 from base.http import proxies
 from base.offload import Pool

@@ -10,8 +10,8 @@ from ipaddress import IPv4Address
 import msgspec
 
 from api.errors import ShoalError
-from api.rules.httplabels import is_on_ingress
-from api.rules.pools import address_pools
+from api.rules.labels.httplabels import is_on_ingress
+from api.rules.network.pools import address_pools
 from api.types.objects import Attachment, NetworkAttachment, Node, NodeNetwork, Service, SwarmNetwork, Task, TaskState
 from base.ids import swarm_id
 from manager.allocator import networks as nets

@@ -15,9 +15,9 @@ from itertools import chain
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable
-from api.rules.httplabels import is_on_ingress
-from api.rules.ipam import AddressPools, SubnetIndex, find_free_subnets, make_subnet, parse_address, take_subnet
-from api.rules.pools import CLOUD_POOL, address_pools
+from api.rules.labels.httplabels import is_on_ingress
+from api.rules.network.ipam import AddressPools, SubnetIndex, find_free_subnets, make_subnet, parse_address, take_subnet
+from api.rules.network.pools import CLOUD_POOL, address_pools
 from api.types.objects import (
     Attachment,
     Endpoint,

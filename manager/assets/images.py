@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.staticfiles import directories_of
+from api.rules.labels.staticfiles import directories_of
 from api.types.assets import AssetImage
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service, Task, TaskState

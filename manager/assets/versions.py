@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.objects import Service, Task
 from base.clock import NS
 from manager.startup.versions import digest_of

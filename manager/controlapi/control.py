@@ -12,7 +12,7 @@ from typing import Any, Protocol
 import msgspec
 
 from api.errors import ShoalError
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.ca import Signer
 from api.types.httpproxy import HttpReport, HttpSettingsChange
 from api.types.levels import Need, level_needed_by

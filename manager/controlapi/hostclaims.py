@@ -6,8 +6,8 @@ Such a client can take a name before anyone else uses it, with a route that is i
 from __future__ import annotations
 
 from api.errors import Conflict
-from api.rules.grants import Scope
-from api.rules.httplabels import hosts_of
+from api.rules.access.grants import Scope
+from api.rules.labels.httplabels import hosts_of
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec

@@ -11,7 +11,7 @@ from typing import Protocol, TypeVar
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
-from api.rules.origin import keep_origin
+from api.rules.labels.origin import keep_origin
 from api.types.ca import JoinTokens
 from api.types.objects import Cluster, Node, NodeState, Service, SwarmNetwork
 from api.types.swarm import ServiceSpec

@@ -12,9 +12,9 @@ from itertools import pairwise
 import msgspec
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
-from api.rules import nodenetworks
-from api.rules.httplabels import is_on_ingress
-from api.rules.ipam import SubnetIndex, make_subnet
+from api.rules.labels.httplabels import is_on_ingress
+from api.rules.network import nodenetworks
+from api.rules.network.ipam import SubnetIndex, make_subnet
 from api.types.network import OPTION_MTU, OPTION_VXLAN_IDS
 from api.types.objects import Attachment, Service, SwarmNetwork, Task
 from api.types.swarm import NODE_NETWORKS, NetworkAttachmentConfig, NetworkSpec, ServiceSpec

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from api.rules.hints import hint_for_task
+from api.rules.wording.hints import hint_for_task
 from api.types.labels import DEPLOYED_BY, VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState, TaskStatus, Waiting

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.errors import InvalidArgument
-from api.rules import pools
+from api.rules.network import pools
 from api.types.access import ACCESS_PORT, ApiClient
 from api.types.objects import Node, Service
 from api.types.swarm import ServiceSpec

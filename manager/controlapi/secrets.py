@@ -15,9 +15,10 @@ from typing import TypeVar
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
-from api.rules import httplabels, secretenv, templates
-from api.rules.references import VERSION_OF, files_of
-from api.rules.specparts import with_container
+from api.rules.labels import httplabels, secretenv
+from api.rules.labels.references import VERSION_OF, files_of
+from api.rules.specs import templates
+from api.rules.specs.specparts import with_container
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
 from api.types.secret import DATA_BYTES, TYPES, Config, DependencySpec, Kind, Secret

@@ -12,7 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from api.errors import Forbidden, InvalidArgument
-from api.rules import constraints
+from api.rules.specs import constraints
 from api.types.base import fields_of
 from api.types.labels import BACKUP_REPOSITORY
 from api.types.swarm import (

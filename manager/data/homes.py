@@ -19,8 +19,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.constraints import meets_placement
-from api.rules.taskerrors import has_started
+from api.rules.specs.constraints import meets_placement
+from api.rules.wording.taskerrors import has_started
 from api.types.labelstate import SlotStatus
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_adopted, is_local_volume, written_directories

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from api.rules.constraints import meets_placement
-from api.rules.hints import advise_label
-from api.rules.specparts import constraints_of, with_constraints
+from api.rules.specs.constraints import meets_placement
+from api.rules.specs.specparts import constraints_of, with_constraints
+from api.rules.wording.hints import advise_label
 from api.types.labels import PREFER, SCHEDULE, STACK_LABEL
 from api.types.lease import EXCLUSIVE, is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas

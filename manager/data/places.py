@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules import templates
-from api.rules.backuplabels import included_binds
+from api.rules.labels.backuplabels import included_binds
+from api.rules.specs import templates
 from api.types.datarecords import SLOT
 from api.types.lease import is_exclusive
 from api.types.mountsharing import holds_data, is_anonymous, is_local_volume, is_persistent, place_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.datarecords import DataRecord
 from api.types.labels import BACKUP, SCALE
 from api.types.lease import is_exclusive

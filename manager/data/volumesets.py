@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules.constraints import meets_placement
+from api.rules.specs.constraints import meets_placement
 from api.types.labels import BACKUP_SECRET, STACK_LABEL
 from api.types.mountsharing import is_adopted
 from api.types.objects import Hold, Node, NodeState, Service, Task, TaskState

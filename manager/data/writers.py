@@ -9,7 +9,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules import httplabels, templates
+from api.rules.labels import httplabels
+from api.rules.specs import templates
 from api.types.datarecords import DataRecord, Grant
 from api.types.labels import SCHEDULE
 from api.types.lease import is_exclusive

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
-from api.rules.esp import is_requested, pair_key
+from api.rules.network.esp import is_requested, pair_key
 from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import Node, SendingKey, SwarmNetwork
 

@@ -1,8 +1,8 @@
-"""What the leader tells a node about restarts without a manager (`api.rules.localrestarts`). Pure."""
+"""What the leader tells a node about restarts without a manager (`api.rules.specs.localrestarts`). Pure."""
 
 from __future__ import annotations
 
-from api.rules.localrestarts import is_eligible
+from api.rules.specs.localrestarts import is_eligible
 from api.types.labels import STANDBY
 from api.types.objects import Service, Task
 from api.types.volumesets import VolumeSet

@@ -16,7 +16,8 @@ from typing import NamedTuple
 import msgspec
 
 from api.errors import InvalidArgument
-from api.rules import httplabels, publishing, templates
+from api.rules.labels import httplabels, publishing
+from api.rules.specs import templates
 from api.types.dataplane import IngressEndpoint, Overlay, OverlayPool, OverlayPort, OverlayService, OverlayTask
 from api.types.labels import DEPLOYED_BY, DNS, MESH, STACK_LABEL
 from api.types.objects import (

@@ -5,7 +5,7 @@ They travel with heartbeats and not with assignments, so that a node that joins 
 
 from __future__ import annotations
 
-from api.rules.nodeaddresses import digest_of, normalize
+from api.rules.network.nodeaddresses import digest_of, normalize
 from api.types.objects import Node
 from api.types.usage import NodeUsage
 from base.hostport import host_of

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from api.rules import secretenv
+from api.rules.labels import secretenv
 from api.types.objects import Task, TaskState
 from api.types.secret import Dependency, DependencySpec
 from manager.store.view import View

@@ -8,7 +8,7 @@ import logging
 import msgspec
 
 from api import errors
-from api.rules.logins import without_logins
+from api.rules.wording.logins import without_logins
 from api.types.dispatch import TaskStatusUpdate
 from api.types.objects import Task, TaskState, TaskStatus
 from base.clock import NS

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from difflib import SequenceMatcher
 
 from api.errors import Conflict, InvalidArgument
-from api.rules import accesscontrol, httplabels, httppolicy
-from api.rules.httplabels import HOST, PATH, PRIORITY, TLS, HttpLabels
+from api.rules.labels import accesscontrol, httplabels, httppolicy
+from api.rules.labels.httplabels import HOST, PATH, PRIORITY, TLS, HttpLabels
 from api.types.httpproxy import HttpConfig
 from api.types.objects import Service
 from api.types.swarm import PortConfig, ServiceSpec

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError
-from api.rules.httplabels import ACME, INTERNAL, SECRET, dns_secret, is_acme
+from api.rules.labels.httplabels import ACME, INTERNAL, SECRET, dns_secret, is_acme
 from api.types.httpproxy import HttpCertificate, HttpConfig
 from base.clock import NS
 from manager.httpproxy import renewal, x509

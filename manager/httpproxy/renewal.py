@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.httplabels import INTERNAL, OFF, SECRET, is_acme
+from api.rules.labels.httplabels import INTERNAL, OFF, SECRET, is_acme
 from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
 from base.backoff import backoff_delay
 from base.clock import NS

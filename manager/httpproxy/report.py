@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import httplabels, httppolicy
-from api.rules.httplabels import INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels, dns_secret, is_acme
+from api.rules.labels import httplabels, httppolicy
+from api.rules.labels.httplabels import INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels, dns_secret, is_acme
 from api.types.httpproxy import (
     CertificateReport,
     HttpCertificate,

@@ -7,8 +7,8 @@ from ipaddress import ip_network
 
 from msgspec.structs import replace
 
-from api.rules import httplabels
-from api.rules.httplabels import HttpLabels
+from api.rules.labels import httplabels
+from api.rules.labels.httplabels import HttpLabels
 from api.types.httpproxy import HttpPolicy
 from api.types.objects import Service, Task
 from manager.spec import protection

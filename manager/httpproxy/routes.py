@@ -8,8 +8,10 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from api.rules import constraints, httplabels, httppolicy, rollbacks
-from api.rules.httplabels import HttpLabels
+from api.rules.labels import httplabels, httppolicy
+from api.rules.labels.httplabels import HttpLabels
+from api.rules.specs import constraints
+from api.rules.stacks import rollbacks
 from api.types.httpproxy import (
     CONFIG_ID,
     HostCertificate,

@@ -12,8 +12,9 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.rules import constraints, httppolicy
-from api.rules.httplabels import SECRET, TLS
+from api.rules.labels import httppolicy
+from api.rules.labels.httplabels import SECRET, TLS
+from api.rules.specs import constraints
 from api.types.httpproxy import AcmeSettings, HttpCertificate, HttpConfig, HttpListeners, HttpSettingsChange
 from api.types.objects import Node
 from base.clock import timestamp

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from api.errors import ShoalError
-from api.rules import secretenv
+from api.rules.labels import secretenv
 from api.types.objects import Service
 from api.types.swarm import IMAGE_ID_LABEL, EndpointSpec, PinnedImage, ServiceSpec
 from manager.controlapi import validate

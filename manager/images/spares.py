@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from api.rules.constraints import meets_placement
+from api.rules.specs.constraints import meets_placement
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import TaskSpec
 from manager.canary import specs_in_use

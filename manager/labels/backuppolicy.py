@@ -10,8 +10,9 @@ import posixpath
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.rules import backuplabels, templates
-from api.rules.volumenames import bind_name
+from api.rules.labels import backuplabels
+from api.rules.specs import templates
+from api.rules.volumes.volumenames import bind_name
 from api.types.labels import BACKUP, DEPLOYED_BY
 from api.types.levels import DEFAULT_BACKUPS
 from api.types.mountsharing import holds_data, place_of

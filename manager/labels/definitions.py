@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.rules import publishing
+from api.rules.labels import publishing
 from api.types.labels import BACKUP, DNS, MESH, PORT_CHECK, PREFER, REPLICATED, VOLUMES
 from base.clock import parse_duration
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from api.errors import InvalidArgument
-from api.rules.disposable import covers_path, parse_paths
+from api.rules.labels.disposable import covers_path, parse_paths
 from api.types.labels import DISPOSABLE
 
 __all__ = ["check", "covers_path"]

@@ -10,7 +10,7 @@ from difflib import get_close_matches
 from itertools import islice
 from typing import Final
 
-from api.rules import httplabels, publishing, runoptions, secretenv
+from api.rules.labels import httplabels, publishing, runoptions, secretenv
 from api.types.labels import SSH
 from api.types.swarm import ServiceSpec
 from manager.cron import schedule as cron

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from api.rules import backuplabels, httplabels, publishing, runoptions, secretenv, staticfiles
+from api.rules.labels import backuplabels, httplabels, publishing, runoptions, secretenv, staticfiles
 from api.types.labels import AFTER, ASSETS, BACKUP, CANARY, DISPOSABLE, DNS, MESH, PORT_CHECK, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.levels import Need

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.rules import secretenv
+from api.rules.labels import secretenv
 from api.types.labels import STACK_LABEL
 from api.types.secret import Config, Secret
 from api.types.swarm import ServiceSpec

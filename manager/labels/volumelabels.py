@@ -7,8 +7,10 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeVar
 
 from api.errors import InvalidArgument
-from api.rules import backups, httplabels, templates
-from api.rules.backuplabels import BINDS, check_mounts, check_volumes, included_binds
+from api.rules.labels import httplabels
+from api.rules.labels.backuplabels import BINDS, check_mounts, check_volumes, included_binds
+from api.rules.specs import templates
+from api.rules.volumes import backups
 from api.types.labels import (
     BACKUP,
     BACKUP_COMMAND,

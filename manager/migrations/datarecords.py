@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.datarecords import DataRecord, Grant, RecordedMount
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_same_program

@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from api.rules import constraints
+from api.rules.specs import constraints
 from api.types.objects import Cluster, Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
 from api.types.volumelocations import LOCATION_LABEL

@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.taskerrors import WAITING_FOR_MEMBERS
-from api.rules.waits import has_code
+from api.rules.wording.taskerrors import WAITING_FOR_MEMBERS
+from api.rules.wording.waits import has_code
 from api.types import waits
 from api.types.objects import Eviction, Task, TaskState, UpdateStatus
 from api.types.waits import WaitCause

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from api.rules.constraints import meets_placement
+from api.rules.specs.constraints import meets_placement
 from api.types.lease import is_exclusive
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from api.rules.taskerrors import Failure, failure_of
+from api.rules.wording.taskerrors import Failure, failure_of
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import REPORT_NS, Node, NodeState, Task, TaskState

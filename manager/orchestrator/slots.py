@@ -15,8 +15,8 @@ from typing import Final
 
 import msgspec
 
-from api.rules import httplabels
-from api.rules.constraints import meets_placement
+from api.rules.labels import httplabels
+from api.rules.specs.constraints import meets_placement
 from api.types.labels import PORT_CHECK
 from api.types.lease import is_exclusive
 from api.types.objects import (

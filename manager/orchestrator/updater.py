@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from api.rules.waits import has_code
+from api.rules.wording.waits import has_code
 from api.types import waits
 from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.readiness import PortCheck

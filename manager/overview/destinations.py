@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from api.rules import httplabels
-from api.rules.httplabels import HttpLabels
+from api.rules.labels import httplabels
+from api.rules.labels.httplabels import HttpLabels
 from api.types.objects import Service
 from manager.httpproxy.routes import routed_services
 from manager.startup.serving import is_serving

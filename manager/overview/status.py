@@ -8,8 +8,8 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from api.rules.taskerrors import Failure, failure_of
-from api.rules.waits import cause_of_task
+from api.rules.wording.taskerrors import Failure, failure_of
+from api.rules.wording.waits import cause_of_task
 from api.types.labels import SCHEDULE, VOLUMES
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.servicestatus import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.overview import NodeSummary, OverviewMessage, PortSummary, ServiceSummary, TaskSummary, UsageSummary

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import Unavailable
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.httpproxy import HttpReport
 from api.types.objects import Node, Service, Task
 from api.types.overview import OverviewMessage, Problem, with_consequence_entries

@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.constraints import meets_placement
-from api.rules.taskerrors import Failure, failure_of
+from api.rules.specs.constraints import meets_placement
+from api.rules.wording.taskerrors import Failure, failure_of
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.overview import DOWN, FAULT, WARNING, Problem
 from api.types.volumesets import VolumeSet

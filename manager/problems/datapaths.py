@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from api.rules import pools
+from api.rules.network import pools
 from api.types.network import OPTION_MTU
 from api.types.objects import Node, NodeState, SwarmNetwork
 from api.types.overview import Problem

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from api.rules.hints import advise_label
+from api.rules.wording.hints import advise_label
 from api.types.labels import DISPOSABLE
 from api.types.mountsharing import volumes_of_all_replicas
 from api.types.objects import Service, TaskState

@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.hints import hint_for_task
-from api.rules.localrestarts import last_start_of
-from api.rules.taskerrors import Failure, failure_of, has_started
+from api.rules.specs.localrestarts import last_start_of
+from api.rules.wording.hints import hint_for_task
+from api.rules.wording.taskerrors import Failure, failure_of, has_started
 from api.types.objects import Hold, Service, Task, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from api.rules.publishing import OF_NODE
+from api.rules.labels.publishing import OF_NODE
 from api.types.objects import Node, Service, SwarmNetwork
 from api.types.overview import Problem
 from api.types.secret import TYPES

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from api.rules import httplabels
-from api.rules.descriptions import hide_quotation
+from api.rules.labels import httplabels
+from api.rules.wording.descriptions import hide_quotation
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service, SwarmNetwork
 from api.types.overview import Problem

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 
 import msgspec
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.objects import Node, Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import NodeUsage

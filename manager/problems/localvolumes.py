@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules.hints import advise_label
+from api.rules.wording.hints import advise_label
 from api.types.labels import DEPLOYED_BY, STACK_LABEL, VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Service, Task, TaskState

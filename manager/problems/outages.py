@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import httplabels
-from api.rules.descriptions import hide_quotation
+from api.rules.labels import httplabels
+from api.rules.wording.descriptions import hide_quotation
 from api.types.objects import Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
 from base.clock import NS

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.rules.constraints import meets_placement
+from api.rules.specs.constraints import meets_placement
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.volumesets import VolumeSet

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from api.rules.publishing import PREFIX, TAKE_PORTS, taken_ports
+from api.rules.labels.publishing import PREFIX, TAKE_PORTS, taken_ports
 from api.types.objects import Node, NodeState, Service
 from api.types.overview import Problem
 from api.types.usage import NetworkUsage, NodeUsage

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.objects import Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import WAITS_S, NodeUsage, ProxyUsage, RouteTraffic

@@ -14,11 +14,11 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules.backups import refuse_password
-from api.rules.constraints import meets_placement
-from api.rules.hints import advise_label, rollback_command
-from api.rules.hints import hint_for_task as hint_for
-from api.rules.taskerrors import WAITING_FOR_SERVICE
+from api.rules.specs.constraints import meets_placement
+from api.rules.volumes.backups import refuse_password
+from api.rules.wording.hints import advise_label, rollback_command
+from api.rules.wording.hints import hint_for_task as hint_for
+from api.rules.wording.taskerrors import WAITING_FOR_SERVICE
 from api.types.labels import BACKUP_REPOSITORY, PREFER, VOLUMES
 from api.types.levels import OLDEST_RELEASE
 from api.types.mountsharing import start_first_warning

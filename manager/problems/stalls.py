@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.rules.hints import rollback_command
+from api.rules.wording.hints import rollback_command
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.overview import Problem
 from base.clock import NS

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules.constraints import meets_placement
+from api.rules.specs.constraints import meets_placement
 from api.types.objects import Node, NodeState, Service
 from api.types.volumeidentity import Member, Membership
 from api.types.volumesets import VolumeSet

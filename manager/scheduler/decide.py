@@ -17,8 +17,8 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, S
 
 import msgspec
 
-from api.rules import constraints
-from api.rules.taskerrors import NO_SUITABLE_NODE, Failure, failure_of
+from api.rules.specs import constraints
+from api.rules.wording.taskerrors import NO_SUITABLE_NODE, Failure, failure_of
 from api.types import waits
 from api.types.labels import BACKUP, VOLUMES
 from api.types.mountsharing import writable_local_volumes

@@ -9,9 +9,10 @@ from typing import Final
 
 import msgspec
 
-from api.rules import constraints, publishing, runoptions
-from api.rules.architectures import architecture_of
-from api.rules.taskerrors import INSUFFICIENT_RESOURCES
+from api.rules.labels import publishing, runoptions
+from api.rules.specs import constraints
+from api.rules.specs.architectures import architecture_of
+from api.rules.wording.taskerrors import INSUFFICIENT_RESOURCES
 from api.types.levels import (
     level_needed_by,
 )

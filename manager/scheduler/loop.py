@@ -10,7 +10,7 @@ from functools import partial
 
 import msgspec
 
-from api.rules import publishing
+from api.rules.labels import publishing
 from api.types.lease import is_exclusive
 from api.types.objects import Hold, Node, Service, Task, TaskState
 from base.taskhealth import isolate_errors

@@ -11,8 +11,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument
-from api.rules import backuplabels, templates
-from api.rules.volumenames import bind_name
+from api.rules.labels import backuplabels
+from api.rules.specs import templates
+from api.rules.volumes.volumenames import bind_name
 from api.types.labels import BACKUP, DEPLOYED_BY
 from api.types.mountsharing import is_local_volume, is_system_path, place_of
 from api.types.objects import Service

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import Conflict
-from api.rules import templates
-from api.rules.volumenames import is_bind_name
+from api.rules.specs import templates
+from api.rules.volumes.volumenames import is_bind_name
 from api.types.mountsharing import place_of, written_directories
 from api.types.objects import Node, Service, TaskState
 from api.types.swarm import Mount

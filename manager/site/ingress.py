@@ -13,8 +13,8 @@ from ipaddress import IPv4Network
 from msgspec.structs import replace
 
 from api.errors import ShoalError
-from api.rules.ipam import SubnetIndex
-from api.rules.pools import address_pools
+from api.rules.network.ipam import SubnetIndex
+from api.rules.network.pools import address_pools
 from api.types.objects import Node, SwarmNetwork
 from api.types.swarm import IPAMPool
 from manager.allocator.networks import allocate_network, find_ingress_pools

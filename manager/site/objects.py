@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from api.errors import Conflict
-from api.rules.publishing import is_address
+from api.rules.labels.publishing import is_address
 from api.types.access import ApiClient
 from api.types.alerts import AlertReceiver, AlertSettings, Mailbox
 from api.types.httpproxy import HttpCertificate, HttpConfig

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from api.rules import constraints
+from api.rules.specs import constraints
 from api.types.labels import AFTER
 from api.types.objects import Service
 from manager.cron import schedule as cron

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from api.rules.logins import without_logins
+from api.rules.wording.logins import without_logins
 from api.types.labels import BACKUP
 from api.types.overview import Problem
 from api.types.site import CHECK_HINT, DATA_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from api.errors import InvalidArgument, NotFound, Unavailable
-from api.rules import constraints
-from api.rules.specparts import with_constraints
+from api.rules.specs import constraints
+from api.rules.specs.specparts import with_constraints
 from api.types.labels import SSH
 from api.types.objects import Node
 from api.types.swarm import ServiceSpec

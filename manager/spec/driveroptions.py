@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.rules.esp import OVERHEAD_BYTES, is_requested
+from api.rules.network.esp import OVERHEAD_BYTES, is_requested
 from api.types.network import OPTION_MTU, OPTION_VXLAN_IDS
 from api.types.swarm import NetworkSpec
 

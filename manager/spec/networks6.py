@@ -1,7 +1,7 @@
 """IPv6 on networks of the swarm: validation, a network's subnet, and the addresses. Pure.
 
 There is no second account of addresses: an IPv6 address follows from its IPv4 address
-(`api.rules.ipam.paired_ipv6_address`), has the same holder, and is free again together with it.
+(`api.rules.network.ipam.paired_ipv6_address`), has the same holder, and is free again together with it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ipaddress import IPv4Address, IPv6Address, IPv6Network
 import msgspec
 
 from api.errors import Forbidden, InvalidArgument, NotSupported
-from api.rules.ipam import PAIRED_PREFIX_MAX, choose_local, make_subnet6, paired_ipv6_address
+from api.rules.network.ipam import PAIRED_PREFIX_MAX, choose_local, make_subnet6, paired_ipv6_address
 from api.types.network import OPTION_MTU
 from api.types.objects import SwarmNetwork
 from api.types.swarm import IPAMPool, NetworkSpec

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from api.rules import httplabels, publishing
+from api.rules.labels import httplabels, publishing
 from api.types.labelstate import Relabeling
 from api.types.objects import Service, Task, TaskState
 from manager.spec.specequal import specs_equal

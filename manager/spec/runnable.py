@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from api.rules import constraints, runoptions
-from api.rules.specparts import constraints_of
+from api.rules.labels import runoptions
+from api.rules.specs import constraints
+from api.rules.specs.specparts import constraints_of
 from api.types.objects import Node
 from api.types.swarm import ServiceSpec
 from manager.spec.reservations import reservations_of

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.rules.specform import normal_task
+from api.rules.specs.specform import normal_task
 from api.types.swarm import TaskSpec
 
 

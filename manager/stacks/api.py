@@ -7,7 +7,7 @@ import re
 from typing import Any, Final
 
 from api.errors import InvalidArgument
-from api.rules.references import KEYED, compute_fingerprint
+from api.rules.labels.references import KEYED, compute_fingerprint
 from api.types.access import VersionKey
 from api.types.labels import STACK_LABEL
 from api.types.secret import TYPES

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules.specdiff import with_same_run
+from api.rules.specs.specdiff import with_same_run
 from api.types.labels import SCALE, SCHEDULE, STACK_LABEL
 from api.types.objects import Service, SwarmNetwork
 from api.types.stacks import ONE_OFF_LABEL, Result, StackRevision

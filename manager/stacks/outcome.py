@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.publishing import TRIED_PORTS_MAX
+from api.rules.labels.publishing import TRIED_PORTS_MAX
 from api.types.stacks import Failure, Origin, SetVariable
 from manager.store.tables import encode
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.versiondigest import version_digest
+from api.rules.specs.versiondigest import version_digest
 from api.types.stacks import LOCK_S, Result, StackLock, StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.takeover import PendingVerdict, Restoration

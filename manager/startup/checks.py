@@ -5,7 +5,7 @@ The scheduler stores the answer in the task, and its node applies it (`worker.ex
 
 from __future__ import annotations
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.mountsharing import has_writable_data
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import StartChecks

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
 from api.types.stacks import StackLock, StackRevision

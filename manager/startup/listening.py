@@ -8,7 +8,7 @@ task serves.
 
 from __future__ import annotations
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.labels import PORT_CHECK, STACK_LABEL
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import LISTEN_WAIT_S, ListenWait

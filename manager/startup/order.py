@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from api.rules.taskerrors import WAITING_FOR_SERVICE
-from api.rules.waits import cause_of_task
+from api.rules.wording.taskerrors import WAITING_FOR_SERVICE
+from api.rules.wording.waits import cause_of_task
 from api.types import waits
 from api.types.labels import AFTER, STACK_LABEL
 from api.types.objects import Hold, Meta, Node, Service, Task, TaskState

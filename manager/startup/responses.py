@@ -13,8 +13,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import httplabels
-from api.rules.httplabels import HttpLabels
+from api.rules.labels import httplabels
+from api.rules.labels.httplabels import HttpLabels
 from api.types.httpproxy import HttpBackend
 from api.types.labels import PORT_CHECK, STACK_LABEL
 from api.types.objects import Service, Task, TaskState

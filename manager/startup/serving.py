@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from api.rules.constraints import meets_placement
-from api.rules.waits import cause_of_task, has_code
+from api.rules.specs.constraints import meets_placement
+from api.rules.wording.waits import cause_of_task, has_code
 from api.types import waits
 from api.types.objects import Node, NodeState, Task, TaskState
 from manager.spec.runtime import has_worked

@@ -22,9 +22,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.rules import httplabels
-from api.rules.localrestarts import last_start_of
-from api.rules.specform import normal_task
+from api.rules.labels import httplabels
+from api.rules.specs.localrestarts import last_start_of
+from api.rules.specs.specform import normal_task
 from api.types.base import fields_of
 from api.types.labels import AFTER, DEPLOYED_BY
 from api.types.objects import Service, Task, TaskState

@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from api.rules.httplabels import HOST
+from api.rules.labels.httplabels import HOST
 from api.types.access import ApiClient, ClientAuthority
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig

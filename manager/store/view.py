@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeVar
 
-from api.rules.grants import Scope
-from api.rules.httplabels import HOST
+from api.rules.access.grants import Scope
+from api.rules.labels.httplabels import HOST
 from api.types.access import ApiClient, ClientAuthority
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig

@@ -11,9 +11,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
-from api.rules.backuplabels import included_binds
-from api.rules.backups import parse_credentials
-from api.rules.volumenames import bind_name
+from api.rules.labels.backuplabels import included_binds
+from api.rules.volumes.backups import parse_credentials
+from api.rules.volumes.volumenames import bind_name
 from api.types.labels import BACKUP
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service, TaskState

@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.volumenames import old_copy_name
+from api.rules.volumes.volumenames import old_copy_name
 from api.types.objects import Node
 from api.types.volumeidentity import Claim, Inventory, Member, describe_mismatch
 from api.types.volumeorders import ClaimOrder

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from api.rules import templates
-from api.rules.specparts import constraints_of, with_constraints
+from api.rules.specs import templates
+from api.rules.specs.specparts import constraints_of, with_constraints
 from api.types.labels import STACK_LABEL
 from api.types.mountsharing import is_system_path, place_of, written_directories
 from api.types.objects import Node, Service, Task, TaskState

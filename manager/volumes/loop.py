@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer
 from api.rpc.swarm_methods import NODES, VOLUMES_REPORT
-from api.rules.logins import without_logins
+from api.rules.wording.logins import without_logins
 from api.types.objects import Node, Service
 from api.types.volumeidentity import Inventory
 from api.types.volumelocations import LOCATION_LABEL

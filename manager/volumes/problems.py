@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.rules.logins import without_logins
-from api.rules.volumenames import old_copy_name
+from api.rules.volumes.volumenames import old_copy_name
+from api.rules.wording.logins import without_logins
 from api.types.labels import STANDBY
 from api.types.lease import is_exclusive
 from api.types.objects import Node, Service

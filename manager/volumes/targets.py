@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from api.rules.constraints import are_satisfied, meets_placement, parse
-from api.rules.hints import advise_label
+from api.rules.specs.constraints import are_satisfied, meets_placement, parse
+from api.rules.wording.hints import advise_label
 from api.types.labels import VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from api.rules.volumenames import old_copy_name
+from api.rules.volumes.volumenames import old_copy_name
 from api.types.objects import Node, NodeState
 from api.types.volumesets import TransferKind, VolumeSet
 from manager.data.membership import services_of

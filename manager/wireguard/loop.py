@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, NotSupported
-from api.rules.esp import is_requested
+from api.rules.network.esp import is_requested
 from api.types.objects import Node, SwarmNetwork, WireGuardConfig
 from api.types.wireguard import PORT, SUBNET, Phase, WireGuardChange, check_port, checked_subnet
 from manager import operations as ops

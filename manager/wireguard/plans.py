@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict
-from api.rules import pools
+from api.rules.network import pools
 from api.types.objects import Node, NodeState, WireGuardConfig
 from api.types.wireguard import (
     CONFIG_ID,

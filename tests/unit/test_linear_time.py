@@ -24,7 +24,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from api.errors import InvalidArgument
-from api.rules import backups, constraints, descriptions, httppolicy, logins, specdiff
+from api.rules.labels import httppolicy
+from api.rules.specs import constraints, specdiff
+from api.rules.volumes import backups
+from api.rules.wording import descriptions, logins
 from api.types import lenient
 from api.types.container import ContainerConfig, HostConfig, PortBinding
 from api.types.mount import Mount

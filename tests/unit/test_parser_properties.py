@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.errors import InvalidArgument
-from api.rules.httplabels import routes
+from api.rules.labels.httplabels import routes
 from base.clock import NS
 from base.ranges import union
 from manager.cron import schedule

@@ -12,7 +12,7 @@ from typing import Any
 from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
-from api.rules import taskerrors
+from api.rules.wording import taskerrors
 from api.types import (
     access,
     accesslog,

@@ -10,7 +10,7 @@ from functools import lru_cache
 from ipaddress import IPv4Network, collapse_addresses
 from pathlib import Path
 
-from api.rules.ipam import parse_routes
+from api.rules.network.ipam import parse_routes
 from api.types.levels import LEVEL
 from api.types.objects import EngineDescription, NodeDescription
 from base import cpus

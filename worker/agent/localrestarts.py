@@ -1,11 +1,11 @@
-"""The agent's part in restarts without a manager (`api.rules.localrestarts`)."""
+"""The agent's part in restarts without a manager (`api.rules.specs.localrestarts`)."""
 
 from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
 
-from api.rules.localrestarts import is_eligible
+from api.rules.specs.localrestarts import is_eligible
 from api.types.objects import Task
 from worker.agent.reporter import Reporter
 from worker.agent.storage import AgentStorage

@@ -26,8 +26,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound, NotModified
-from api.rules import publishing
-from api.rules.taskerrors import OUT_OF_MEMORY
+from api.rules.labels import publishing
+from api.rules.wording.taskerrors import OUT_OF_MEMORY
 from api.types.container import (
     TASK_ID_LABEL,
     ContainerInspect,
@@ -177,7 +177,7 @@ class EngineAdapter:
         """
         Args:
             reach: a connection to the API of a single container.
-            options: services may have options of `docker run` (api.rules.runoptions).
+            options: services may have options of `docker run` (api.rules.labels.runoptions).
         """
         self._options = options
         self.reach = reach

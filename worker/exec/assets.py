@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from api.errors import InvalidArgument, ShoalError
-from api.rules.staticfiles import directories_of
+from api.rules.labels.staticfiles import directories_of
 from api.types.assets import AssetImage
 from api.types.auth import decode_auth
 from api.types.objects import Task

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from api.errors import Forbidden, InvalidArgument
-from api.rules import httplabels, publishing, runoptions
+from api.rules.labels import httplabels, publishing, runoptions
 from api.types.container import (
     CreateBody,
     Empty,

@@ -16,8 +16,8 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from api.errors import Internal, ShoalError
-from api.rules import localrestarts
-from api.rules.logins import without_logins
+from api.rules.specs import localrestarts
+from api.rules.wording.logins import without_logins
 from api.types.dataplane import OverlayChange
 from api.types.lease import is_exclusive
 from api.types.logs import LogPiece, LogsWanted

@@ -11,7 +11,8 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from api.errors import NotFound, Unavailable
-from api.rules import secretenv, templates
+from api.rules.labels import secretenv
+from api.rules.specs import templates
 from api.types.objects import Task
 from api.types.secret import Dependency, Kind
 from api.types.swarm import DIRECTORY, ContainerSpec, FileTarget

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection
 from http import HTTPStatus
 from typing import Final
 
-from api.rules import pagestatus
+from api.rules.rollout import pagestatus
 from api.types.readiness import PageRequest, ResponseCheck
 from worker.exec import responses
 from worker.exec.responses import PageError

@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.labels import PORT_CHECK
 from api.types.objects import Task, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck

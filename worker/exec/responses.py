@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules import pagestatus
-from api.rules.taskerrors import OLD_VERSION_GIVES
+from api.rules.rollout import pagestatus
+from api.rules.wording.taskerrors import OLD_VERSION_GIVES
 from api.types.objects import TaskStatus
 from api.types.readiness import NO_RESPONSE, ComparedPage, HeldTimes, PortCheck, ResponseCheck
 from base.clock import NS

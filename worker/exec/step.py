@@ -12,7 +12,7 @@ import enum
 import msgspec
 from msgspec.structs import replace
 
-from api.rules.taskerrors import UNHEALTHY_CONTAINER, non_zero_exit
+from api.rules.wording.taskerrors import UNHEALTHY_CONTAINER, non_zero_exit
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.mountsharing import has_writable_data
 from api.types.objects import Task, TaskState, TaskStatus

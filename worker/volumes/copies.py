@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import Conflict, InvalidArgument
-from api.rules.volumenames import old_copy_name
+from api.rules.volumes.volumenames import old_copy_name
 from api.types.base import Record
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumepeers import VolumeInfo

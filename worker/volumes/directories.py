@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import Conflict
-from api.rules.placeholders import PLACEHOLDER_BYTES_MAX, PLACEHOLDERS
-from api.rules.volumenames import old_copy_name, with_suffix
+from api.rules.volumes.placeholders import PLACEHOLDER_BYTES_MAX, PLACEHOLDERS
+from api.rules.volumes.volumenames import old_copy_name, with_suffix
 from base.atomicfile import sync_directory
 from worker.engine.files import openat2, pathcalls
 from worker.engine.files.descriptors import closing_fd

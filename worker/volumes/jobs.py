@@ -14,7 +14,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from api.errors import Conflict, NotFound, ShoalError
-from api.rules.volumenames import old_copy_name
+from api.rules.volumes.volumenames import old_copy_name
 from api.types.objects import Task
 from api.types.peers import PeerAddress
 from api.types.volumeidentity import OLD_COPY_LABEL, VolumeIdentity

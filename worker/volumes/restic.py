@@ -18,7 +18,7 @@ from typing import TypeVar
 import msgspec
 
 from api.errors import Forbidden, Internal, InvalidArgument, ShoalError, Upstream
-from api.rules import backups
+from api.rules.volumes import backups
 from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from base import decoding

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from api.errors import Conflict, Internal, NotFound, Upstream
-from api.rules.volumenames import is_bind_name, old_copy_name
+from api.rules.volumes.volumenames import is_bind_name, old_copy_name
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import Repository
 from api.types.volumepeers import RestoreOrder, Snapshot

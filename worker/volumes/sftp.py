@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
 from typing import Final, NamedTuple
 
-from api.rules.backups import Credentials
+from api.rules.volumes.backups import Credentials
 from base import interpreter
 from base.supervise import run_alongside
 from worker.engine.runtime.bubblewrap import memory_file

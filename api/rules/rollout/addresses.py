@@ -12,8 +12,9 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from api.rules import httplabels, pagestatus
-from api.rules.pagestatus import describe_status
+from api.rules.labels import httplabels
+from api.rules.rollout import pagestatus
+from api.rules.rollout.pagestatus import describe_status
 from api.types.readiness import PortResponse, UrlResponse
 from api.types.swarm import ServiceSpec
 

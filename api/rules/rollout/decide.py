@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
-from api.rules import pagestatus
+from api.rules.rollout import pagestatus
 from api.rules.rollout.addresses import Address, Certificate
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.state import (

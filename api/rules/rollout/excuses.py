@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from api.rules.waits import has_code
+from api.rules.wording.waits import has_code
 from api.types import waits
 from api.types.progress import Baseline
 from api.types.servicestatus import ServiceReport, WaitReport

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from api.rules.rollout import excuses
 from api.rules.rollout.templates import decode_template, has_template
-from api.rules.waits import has_code
+from api.rules.wording.waits import has_code
 from api.types import waits
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.readiness import PortCheck

@@ -41,7 +41,8 @@ class Code(enum.Enum):
 
 
 class Line(NamedTuple):
-    """Of a report. Readers get Shoal's own words, and only what `api.rules.descriptions` knows of the quotation."""
+    """Of a report. Readers get Shoal's own words, and only what `api.rules.wording.descriptions` knows of the
+    quotation."""
 
     words: str
     quotation: str = ""

@@ -6,7 +6,7 @@ import json
 from functools import lru_cache
 from typing import Any
 
-from api.rules.specform import normal_task
+from api.rules.specs.specform import normal_task
 from api.types import lenient
 from api.types.swarm import TaskSpec
 from api.types.swarm_views import TaskView

@@ -13,7 +13,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from api.errors import Forbidden
-from api.rules.specdiff import Spec, logged_differences
+from api.rules.specs.specdiff import Spec, logged_differences
 from api.server.access import summary
 from api.server.access.identity import Identity, with_ui_user
 from api.server.access.notes import NOTES, Notes

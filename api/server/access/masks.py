@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-from api.rules import descriptions, logins
+from api.rules.wording import descriptions, logins
 from api.types.history import EVENT, PROBLEM
 from api.types.labels import BACKUP_COMMAND, BACKUP_REPOSITORY
 

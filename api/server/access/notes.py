@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from api.rules.specdiff import Spec
+from api.rules.specs.specdiff import Spec
 
 
 @dataclass(slots=True)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from api.errors import NotSupported
-from api.rules import nodenetworks
-from api.rules.networkcheck import NEED_IPV4
+from api.rules.network import nodenetworks
+from api.rules.network.networkcheck import NEED_IPV4
 from api.server.convert.meta import common_fields, to_stored_form
 from api.types.network import IPAM, OPTION_VXLAN_IDS, ConfigReference, Network, NetworkCreate
 from api.types.objects import NetworkAttachment, SwarmNetwork

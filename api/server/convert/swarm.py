@@ -12,8 +12,8 @@ from typing import Any
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from api.rules.hints import hint_for_task
-from api.rules.pools import PORT, address_pools
+from api.rules.network.pools import PORT, address_pools
+from api.rules.wording.hints import hint_for_task
 from api.server.convert import specs
 from api.server.convert.meta import common_fields, to_stored_form
 from api.server.convert.overlay import attachment_view

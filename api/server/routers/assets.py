@@ -8,7 +8,7 @@ from typing import Protocol
 from aiohttp import web
 
 from api.errors import InvalidArgument
-from api.rules.staticfiles import parse_directories
+from api.rules.labels.staticfiles import parse_directories
 from api.server.http import Route, query_text, reply
 from api.types.image import DirectoryDigest, MissingDirectories
 from api.types.labels import ASSETS

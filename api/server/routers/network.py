@@ -8,8 +8,8 @@ from typing import Protocol
 from aiohttp import web
 
 from api.errors import Forbidden, InvalidArgument, NotFound
-from api.rules import addressusage
-from api.rules.networkcheck import check_ipam, check_name
+from api.rules.network import addressusage
+from api.rules.network.networkcheck import check_ipam, check_name
 from api.server.http import Route, empty_response, is_first, query_filters, query_text, read_json, reply, version_of
 from api.server.requestkeys import VERSION
 from api.server.version_defaults import adapt_endpoint, settle_network

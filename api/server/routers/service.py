@@ -11,7 +11,7 @@ import msgspec
 from aiohttp import web
 
 from api.errors import InvalidArgument
-from api.rules import accesscontrol
+from api.rules.labels import accesscontrol
 from api.server.access.notes import notes_of
 from api.server.backends import ClusterBackend, ControlBackend, ImagePinner
 from api.server.connection import Connection

@@ -15,7 +15,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError, Unavailable
-from api.rules.architectures import why_unsupported
+from api.rules.specs.architectures import why_unsupported
 from api.server.routers.background import BackgroundTasks
 from api.server.routers.recovery import Losses
 from api.types.access import ACCESS_PORT, ClientView

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from api.rules.iptables import WEB_PORTS
+from api.rules.network.iptables import WEB_PORTS
 from api.types.firewall import NodeFirewall
 from api.types.wireguard import LINK
 from cli.host.doctor.findings import Finding, fault, ok, warning

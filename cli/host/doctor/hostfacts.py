@@ -15,7 +15,7 @@ import msgspec
 from cryptography import x509
 
 from api.errors import Internal, ShoalError
-from api.rules.iptables import read_input
+from api.rules.network.iptables import read_input
 from api.types.wireguard import LINK as WIREGUARD_LINK
 from base import openfiles
 from base.clock import NS

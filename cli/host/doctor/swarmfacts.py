@@ -14,7 +14,7 @@ from api.client.client import Client, Unreachable
 from api.client.responses import decode
 from api.client.target import Target
 from api.errors import ShoalError, Unavailable
-from api.rules.references import unkeyed_names
+from api.rules.labels.references import unkeyed_names
 from api.types.debug import NodeCheck
 from api.types.overview import Problem
 from api.types.swarm_views import NodeView, SpecView

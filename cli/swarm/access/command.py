@@ -13,9 +13,9 @@ from typing import BinaryIO, Final
 from api.client.client import Client, segment
 from api.client.responses import decode
 from api.errors import InvalidArgument, NotInSwarm, ShoalError
-from api.rules import managerlist
-from api.rules.grants import check_grant, check_stacks, equals_root, is_foreign
-from api.rules.managerlist import Manager, ManagerList
+from api.rules.access.grants import check_grant, check_stacks, equals_root, is_foreign
+from api.rules.network import managerlist
+from api.rules.network.managerlist import Manager, ManagerList
 from api.types.access import (
     ADMIN,
     DAYS,

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from api.rules.managerlist import METADATA_KEY, ManagerList
+from api.rules.network.managerlist import METADATA_KEY, ManagerList
 from api.types.access import IssuedCertificate
 
 

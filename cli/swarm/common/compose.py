@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple
 
 from api.client.stackcli import docker_program, explain_snap
 from api.errors import InvalidArgument, NotFound
-from api.rules import references
-from api.rules.references import Reference
+from api.rules.labels import references
+from api.rules.labels.references import Reference
 from api.types.secret import DATA_BYTES
 from cli import output
 from cli.swarm.common import buildfile, composeplugin, envfiles, userfiles

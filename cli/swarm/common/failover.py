@@ -18,8 +18,8 @@ from api.client import contextfile
 from api.client.client import Client, Unreachable
 from api.client.target import Target
 from api.errors import Conflict, NotInSwarm, ShoalError, Unavailable
-from api.rules import managerlist
-from api.rules.managerlist import Manager, ManagerList
+from api.rules.network import managerlist
+from api.rules.network.managerlist import Manager, ManagerList
 from api.types.access import ACCESS_PORT
 from api.types.base import Api
 from api.types.swarm_views import NodeView

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from api.client.client import Client, Unreachable
 from api.errors import Cancelled, ShoalError, Unavailable
-from api.rules import confirmedplan
 from api.rules.rollout.reasons import Line
 from api.rules.rollout.state import Fail, LiveButBroken, Report, Succeed, Verdict
+from api.rules.stacks import confirmedplan
 from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.takeover import VerdictOptions

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.rules import revisiondiff
+from api.rules.stacks import revisiondiff
 from api.types.labels import STACK_LABEL
 from api.types.stacks import Result, RevisionView, StackHistory
 from cli import consent, output

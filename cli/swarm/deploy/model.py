@@ -10,8 +10,8 @@ from typing import Final
 import msgspec
 
 from api.errors import InvalidArgument
-from api.rules import templates
-from api.rules.references import VERSION_OF
+from api.rules.labels.references import VERSION_OF
+from api.rules.specs import templates
 from api.types.labels import STACK_LABEL
 from api.types.mountsharing import holds_data, is_local_volume
 from api.types.network import NetworkCreate

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from api.errors import InvalidArgument
-from api.rules import constraints
+from api.rules.specs import constraints
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeStatus
 from api.types.swarm import NodeSpec
 from api.types.swarm_views import NodeView

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import Conflict
-from api.rules import accesscontrol
+from api.rules.labels import accesscontrol
 from api.types.labels import SCHEDULE
 from api.types.network import Network
 from api.types.stacks import Origin, RevisionBody, SetVariable, StackHistory

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from api.rules import publishing
+from api.rules.labels import publishing
 from api.rules.rollout.addresses import Address, name_port
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import InvalidArgument
-from api.rules.references import VERSION_OF
+from api.rules.labels.references import VERSION_OF
 from api.types.labels import STACK_LABEL
 from api.types.stacks import RevisionBody
 from api.types.swarm_views import SpecView

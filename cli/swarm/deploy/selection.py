@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
-from api.rules.references import files_of
+from api.rules.labels.references import files_of
 from cli.swarm.deploy.model import Stack
 
 

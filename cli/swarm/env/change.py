@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import InvalidArgument
-from api.rules.values import FILE_BYTES_MAX, check_value
+from api.rules.stacks.values import FILE_BYTES_MAX, check_value
 from api.types.stacks import Origin, RevisionBody, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotSupported
-from api.rules.values import FILE_BYTES_MAX, check_value
+from api.rules.stacks.values import FILE_BYTES_MAX, check_value
 from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo

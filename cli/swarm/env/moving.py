@@ -6,7 +6,7 @@ import argparse
 import posixpath
 
 from api.client.client import Client
-from api.rules.values import check_move
+from api.rules.stacks.values import check_move
 from api.types.values import Move, ValuesBody
 from cli.swarm.deploy.flags import manager_info
 from cli.swarm.deploy.lock import hold_lock

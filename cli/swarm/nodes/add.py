@@ -14,8 +14,8 @@ from typing import Any, Final
 from api.client.client import Client
 from api.client.target import resolve
 from api.errors import Conflict, InvalidArgument, NotInSwarm, NotSupported, ShoalError, Unavailable
-from api.rules import pools
-from api.rules.iptables import WEB_PORTS, accept_command
+from api.rules.network import pools
+from api.rules.network.iptables import WEB_PORTS, accept_command
 from api.types.access import ACCESS_PORT, ClientView
 from api.types.labels import SSH
 from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView

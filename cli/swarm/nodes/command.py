@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.rules.pools import CLOUD_POOL
+from api.rules.network.pools import CLOUD_POOL
 from api.types.wireguard import PORT, SUBNET
 from cli import output
 from cli.parser import NODE, Parser

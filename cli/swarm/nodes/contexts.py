@@ -11,7 +11,7 @@ from api.client import contextfile
 from api.client.client import Client
 from api.client.target import Target, resolve
 from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable, Upstream
-from api.rules.managerlist import Manager
+from api.rules.network.managerlist import Manager
 from api.types.access import ClientView
 from api.types.swarm_views import SwarmView
 from base.programs import ProgramError, run_program

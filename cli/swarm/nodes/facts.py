@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from api.rules.iptables import read_input
+from api.rules.network.iptables import read_input
 from base import decoding
 from base.hostsocket import DOCKER_SOCKET, LINK_CONFIG, SOCKET_DROP_IN
 

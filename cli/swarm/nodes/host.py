@@ -17,7 +17,7 @@ from api.client.client import Client
 from api.client.ssh import SshTransport
 from api.client.target import Target
 from api.errors import Forbidden, Unavailable, Upstream
-from api.rules.sshaddress import parse_destination
+from api.rules.network.sshaddress import parse_destination
 from base.hostsocket import DEFAULT_HOST
 
 SOCKET: Final = DEFAULT_HOST.removeprefix("unix://")

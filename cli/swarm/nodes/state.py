@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.rules.drain import describe_outage, has_data
+from api.rules.wording.drain import describe_outage, has_data
 from api.types.labels import SSH
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.servicestatus import ServiceReport

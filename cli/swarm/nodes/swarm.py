@@ -7,7 +7,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Conflict, NotFound, OutOfSequence, Unavailable
-from api.rules import pools
+from api.rules.network import pools
 from api.types.labels import SSH
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SwarmView, TaskView

@@ -15,7 +15,7 @@ from typing import Final, NoReturn
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
-from api.rules.taskerrors import non_zero_exit
+from api.rules.wording.taskerrors import non_zero_exit
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceCreated, ServiceView, TaskView
 from cli import output

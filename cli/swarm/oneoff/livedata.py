@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from api.client.client import Client
 from api.errors import ShoalError
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.base import Api
 from api.types.labels import BACKUP, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive

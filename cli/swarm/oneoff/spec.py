@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from api.rules import runoptions, secretenv
+from api.rules.labels import runoptions, secretenv
 from api.types.swarm import (
     HealthCheck,
     Placement,

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from api.client.client import Client, segment
 from api.errors import Cancelled, Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
-from api.rules import confirmedplan
+from api.rules.stacks import confirmedplan
 from api.types.labels import STACK_LABEL
 from api.types.network import Network
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotFound
-from api.rules import confirmedplan
 from api.rules.rollout.templates import is_same_template
+from api.rules.stacks import confirmedplan
 from api.types.labels import STACK_LABEL
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 
 from api.errors import InvalidArgument
-from api.rules.grants import Need, registry_needs
+from api.rules.access.grants import Need, registry_needs
 from api.server.convert.overlay import network_spec
 from api.types.access import GrantCheck, PlannedBuild
 from api.types.swarm import Mount, ServiceSpec

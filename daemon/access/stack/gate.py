@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from api.rules.grants import EXEC, Need, Scope, check_stacks, equals_root
+from api.rules.access.grants import EXEC, Need, Scope, check_stacks, equals_root
 from api.server.access.readers import Work
 from api.server.access.runlogs import is_run
 from api.server.http import Route

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from api.rules.grants import Need, Scope, registry_needs, ungrantable_need
+from api.rules.access.grants import Need, Scope, registry_needs, ungrantable_need
 from api.types.auth import AuthConfig
 from api.types.labels import COMPOSE_PROJECT_LABEL
 from api.types.objects import Service

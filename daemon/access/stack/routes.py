@@ -9,7 +9,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from api.errors import NotFound
-from api.rules.grants import Need, registry_needs
+from api.rules.access.grants import Need, registry_needs
 from api.server.http import query_text, read_json, reply
 from api.server.requestkeys import WHOLE
 from api.types.access import GrantCheck

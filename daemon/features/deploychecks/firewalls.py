@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from api.rules import httplabels, publishing
+from api.rules.labels import httplabels, publishing
 from api.types.firewall import FIREWALL_SERVICE, FirewallRequest, NodeFirewall
 from api.types.levels import FIREWALL_LEVEL
 from api.types.objects import Node, Service

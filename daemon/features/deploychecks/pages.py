@@ -10,7 +10,7 @@ from functools import partial
 from http import HTTPStatus
 from urllib.parse import urlsplit
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.httpproxy import HttpPolicy
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service

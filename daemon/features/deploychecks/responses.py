@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from api.rules import httplabels, publishing
+from api.rules.labels import httplabels, publishing
 from api.types.objects import Node, NodeState, Service
 from api.types.readiness import RESPONSE_S, PageRequest, PortRequest, PortResponse, UrlResponse
 from base.hostport import join_host_port

@@ -12,8 +12,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, NotInSwarm, ShoalError, Unavailable
-from api.rules import backups as settings
-from api.rules.volumenames import is_bind_name, old_copy_name
+from api.rules.volumes import backups as settings
+from api.rules.volumes.volumenames import is_bind_name, old_copy_name
 from api.types.dataplan import DataPlan, DataRequest
 from api.types.objects import Node, Service
 from api.types.volumelocations import DataLocation, Location, Locations

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from api.rules.volumenames import is_bind_name, is_standby_copy_name, old_copy_name
+from api.rules.volumes.volumenames import is_bind_name, is_standby_copy_name, old_copy_name
 from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 from api.types.labelstate import BackupStatus
 from api.types.objects import Node, Service

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.rules.volumenames import is_bind_name
+from api.rules.volumes.volumenames import is_bind_name
 from api.types.objects import Service
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet

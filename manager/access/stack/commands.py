@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from api.rules.grants import EXEC, Need
+from api.rules.access.grants import EXEC, Need
 from api.types.objects import Service, Task
 from api.types.swarm import Mount, ServiceSpec
 from manager.access.stack.fields import needs_of

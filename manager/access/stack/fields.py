@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from api.errors import InvalidArgument
-from api.rules.grants import GRANT_MAX, Need, host_path, registry_needs, ungrantable_need
+from api.rules.access.grants import GRANT_MAX, Need, host_path, registry_needs, ungrantable_need
 from api.types import swarm
 from api.types.base import fields_of
 from api.types.mountsharing import is_anonymous

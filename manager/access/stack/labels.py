@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from api.rules import httplabels, secretenv
-from api.rules.grants import Need, ungrantable_need
-from api.rules.labelgrants import FREE, NAMING, OTHER_PROXIES, RESERVED, is_plain, key_of
-from api.rules.references import VERSION_OF, Reference, find_in_labels
+from api.rules.access.grants import Need, ungrantable_need
+from api.rules.access.labelgrants import FREE, NAMING, OTHER_PROXIES, RESERVED, is_plain, key_of
+from api.rules.labels import httplabels, secretenv
+from api.rules.labels.references import VERSION_OF, Reference, find_in_labels
 from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 from api.types.swarm import ServiceSpec
 from manager.access.stack import references, sizes

@@ -14,8 +14,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import Forbidden
-from api.rules.grants import FIXED_PLACEHOLDER, Scope
-from api.rules.httplabels import hosts_of
+from api.rules.access.grants import FIXED_PLACEHOLDER, Scope
+from api.rules.labels.httplabels import hosts_of
 from api.types.access import ApiClient
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service, SwarmNetwork

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from api.rules.grants import FIXED_PLACEHOLDER, Need, ungrantable_need
+from api.rules.access.grants import FIXED_PLACEHOLDER, Need, ungrantable_need
 from api.types.objects import Attachment, Service, SwarmNetwork
 from api.types.secret import Kind
 from api.types.swarm import NetworkAttachmentConfig, ServiceSpec

@@ -7,8 +7,8 @@ from typing import Final
 
 import msgspec
 
-from api.rules import httplabels
-from api.rules.grants import FIXED_PLACEHOLDER, Need
+from api.rules.access.grants import FIXED_PLACEHOLDER, Need
+from api.rules.labels import httplabels
 from api.types.objects import SwarmNetwork
 from api.types.swarm import ContainerSpec, NetworkSpec
 from manager.access.stack.ownership import Ownership

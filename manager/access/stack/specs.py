@@ -9,8 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import ShoalError
-from api.rules.grants import Need, host_path, ungrantable_need
-from api.rules.references import find_in_labels
+from api.rules.access.grants import Need, host_path, ungrantable_need
+from api.rules.labels.references import find_in_labels
 from api.types.dataplan import DataRequest
 from api.types.objects import Service
 from api.types.secret import DependencySpec, Kind

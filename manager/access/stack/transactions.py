@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 import msgspec
 
-from api.rules.grants import Need
+from api.rules.access.grants import Need
 from api.types.objects import Service, SwarmNetwork
 from api.types.secret import Config, Secret
 from api.types.stacks import StackLock, StackRevision

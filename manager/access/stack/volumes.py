@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 
-from api.rules.grants import FIXED_PLACEHOLDER, Need
+from api.rules.access.grants import FIXED_PLACEHOLDER, Need
 from api.types.labels import CREATE_SUBPATH_LABEL
 from api.types.swarm import Mount, VolumeOptions
 from api.types.volumeviews import SwarmVolume

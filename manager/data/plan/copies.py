@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
-from api.rules import constraints
-from api.rules.specparts import constraints_of
+from api.rules.specs import constraints
+from api.rules.specs.specparts import constraints_of
 from api.types.datarecords import SLOT, RecordedMount
 from api.types.labels import SCHEDULE
 from api.types.mountsharing import is_local_volume

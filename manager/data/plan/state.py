@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules.hints import describe_accepted
+from api.rules.wording.hints import describe_accepted
 from api.types.dataplan import DataCopy, DataPlan, DataRequest, DataService, Refusal, RefusalCode
 from api.types.datarecords import DataRecord, RecordedMount
 from api.types.mountsharing import repository_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.rules import backuplabels
+from api.rules.labels import backuplabels
 from api.types.labels import BACKUP, DISPOSABLE
 from api.types.objects import Service
 from api.types.volumepeers import FILE

@@ -7,8 +7,8 @@ import asyncio
 from msgspec.structs import replace
 
 from api.errors import NotFound
-from api.rules.directories import describe_archive
-from api.rules.values import check_layout, check_path, check_value
+from api.rules.stacks.directories import describe_archive
+from api.rules.stacks.values import check_layout, check_path, check_value
 from api.types.labels import STACK_LABEL
 from api.types.swarm import DIRECTORY
 from api.types.values import DirectoryView, StackValues, ValuesBody, ValuesView

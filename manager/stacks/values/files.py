@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
-from api.rules.values import check_move, latest
+from api.rules.stacks.values import check_move, latest
 from api.types.stacks import StackRevision
 from api.types.values import Move, Rename, StackValues
 from manager.stacks.values import uses

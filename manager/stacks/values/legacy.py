@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from api.rules.references import files_of, is_version_of
+from api.rules.labels.references import files_of, is_version_of
 from api.types.stacks import StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.values import Field, ServiceUses, StackValues, Use

@@ -11,8 +11,8 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from api.rules.references import find_in_labels, is_version_of
-from api.rules.rollbacks import may_keep
+from api.rules.labels.references import find_in_labels, is_version_of
+from api.rules.stacks.rollbacks import may_keep
 from api.types.stacks import Result, StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.values import UNKNOWN_USES, CopyUse, EnvFileUse, Field, Move, Rename, ServiceUses, StackValues, Use

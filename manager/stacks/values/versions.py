@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Forbidden, InvalidArgument
-from api.rules.values import latest
+from api.rules.stacks.values import latest
 from api.types.values import Layout, StackValues, Value
 from manager.store.tables import encode
 

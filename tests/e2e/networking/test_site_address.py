@@ -10,7 +10,7 @@ from http.client import HTTPException
 
 import pytest
 
-from api.rules.httplabels import HEALTH_PATH
+from api.rules.labels.httplabels import HEALTH_PATH
 from lab import swarm
 from lab.lab import running
 from lab.paths import HTTP_TOOLS, KEEPALIVED, ROOT

@@ -16,7 +16,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.accesslog import AccessEntry, AccessQuery
 from api.types.dataplane import OverlayService
 from api.types.httpproxy import ForwardAuth, HttpPolicy

@@ -18,7 +18,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from api.rules.httplabels import HEALTH_PATH
+from api.rules.labels.httplabels import HEALTH_PATH
 from api.types.httpproxy import HttpPolicy
 from base.supervise import run_alongside
 from base.unprivileged import User

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, Unavailable, Upstream
-from api.rules.volumenames import bind_name
+from api.rules.volumes.volumenames import bind_name
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import BackupOrder, Repository
 from api.types.volumepeers import RestoreOrder, Snapshot

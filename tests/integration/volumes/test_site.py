@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, Unavailable, Upstream
-from api.rules.volumenames import bind_name
+from api.rules.volumes.volumenames import bind_name
 from api.types.access import ClientBody
 from api.types.alerts import ReceiverBody, SettingsBody
 from api.types.datarecords import DataRecord

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
-from api.rules import httplabels
-from api.rules.descriptions import hide_quotation
-from api.rules.hints import hint_for_task
+from api.rules.labels import httplabels
+from api.rules.wording.descriptions import hide_quotation
+from api.rules.wording.hints import hint_for_task
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision

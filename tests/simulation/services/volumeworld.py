@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from api.errors import Unavailable
 from api.rpc.server import Peer
-from api.rules.volumenames import old_copy_name
+from api.rules.volumes.volumenames import old_copy_name
 from api.types import lease
 from api.types.objects import TaskState
 from api.types.volumeidentity import Claim, Inventory, KnownVolume, VolumeIdentity, WatchedVolume

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Unavailable
-from api.rules import localrestarts
+from api.rules.specs import localrestarts
 from api.types.dispatch import AssignmentsMessage
 from api.types.labels import DEPLOYED_BY, SCHEDULE, STANDBY, VOLUMES
 from api.types.lease import EXCLUSIVE

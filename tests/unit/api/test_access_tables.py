@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from api.rules.specdiff import logged_differences
+from api.rules.specs.specdiff import logged_differences
 from api.server.access import masks
 from api.server.access.redact import find_unclassified, redact_json
 from api.server.access.routes import ADMINS, AUDITED, READERS, Unfiltered

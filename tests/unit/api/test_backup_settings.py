@@ -3,7 +3,7 @@
 import pytest
 
 from api.errors import InvalidArgument
-from api.rules.backups import (
+from api.rules.volumes.backups import (
     other_readings,
     parse_credentials,
     refuse_misread_password,

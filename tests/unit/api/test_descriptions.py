@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from api.rules.descriptions import hide_quotation, problem_reason
+from api.rules.wording.descriptions import hide_quotation, problem_reason
 from daemon.swarm.info import warn_about_manager_count
 
 OWN = [

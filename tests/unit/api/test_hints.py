@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.rules.hints import hint_for_task
+from api.rules.wording.hints import hint_for_task
 from api.server.convert.swarm import task_view
 from api.types.objects import Task
 from api.types.swarm import Platform

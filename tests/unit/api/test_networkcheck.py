@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from api.errors import Forbidden, InvalidArgument
-from api.rules.networkcheck import check_ipam, check_name
+from api.rules.network.networkcheck import check_ipam, check_name
 from api.types.network import IPAM, IPAMConfig
 
 

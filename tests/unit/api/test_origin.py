@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from api.rules.origin import keep_origin
+from api.rules.labels.origin import keep_origin
 from api.types.labels import DEPENDS_ON, DEPLOYED_BY
 from api.types.swarm import ReplicatedJob, ServiceMode, ServiceSpec, UpdateConfig
 

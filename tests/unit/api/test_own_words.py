@@ -7,7 +7,7 @@ import itertools
 import re
 from collections.abc import Iterator
 
-from api.rules import descriptions
+from api.rules.wording import descriptions
 from base.programs import quote_last_line
 from lab.paths import ROOT
 from manager.spec.checks import CHECKS
@@ -73,7 +73,7 @@ def test_no_reason_that_the_managers_write_is_hidden():
                     found[f"{path.relative_to(ROOT)}: {text}"] = is_shown(parts)
     assert len(found) > 50
     hidden = [text for text, shown in found.items() if not shown]
-    assert not hidden, "\n".join(["add these clauses to api/rules/descriptions.py:", *hidden])
+    assert not hidden, "\n".join(["add these clauses to api/rules/wording/descriptions.py:", *hidden])
 
 
 def test_the_last_message_of_a_program_is_hidden_but_not_the_time_limit():

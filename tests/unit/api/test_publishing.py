@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from api.errors import InvalidArgument
-from api.rules import publishing
+from api.rules.labels import publishing
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec
 from manager.labels.definitions import check_mesh
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from api.rules.backups import format_retention_flags, parse_retention
+from api.rules.volumes.backups import format_retention_flags, parse_retention
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from collections import defaultdict
 
 import pytest
 
-from api.rules import accesscontrol, httplabels
+from api.rules.labels import accesscontrol, httplabels
 from api.types.swarm import ServiceSpec
 
 WIDE_SUBNET, NARROW_SUBNET = "10.0.0.0/8", "10.1.0.0/16"

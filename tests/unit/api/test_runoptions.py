@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from api.errors import Forbidden, InvalidArgument
-from api.rules.runoptions import apply
+from api.rules.labels.runoptions import apply
 from api.types.container import DeviceMapping, HostConfig
 from api.types.objects import Task
 from api.types.swarm import ContainerSpec, ResourceRequirements, Resources, ServiceSpec, TaskSpec

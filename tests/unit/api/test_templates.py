@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.errors import InvalidArgument
-from api.rules.templates import expand, expand_container, make_context
+from api.rules.specs.templates import expand, expand_container, make_context
 from api.types.swarm import ContainerSpec, Driver, Mount, VolumeOptions
 
 KNOWN = make_context(

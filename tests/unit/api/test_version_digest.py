@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.rules.versiondigest import version_digest
+from api.rules.specs.versiondigest import version_digest
 from api.types.swarm import EndpointSpec, PortConfig, ReplicatedService, ServiceMode, ServiceSpec
 
 PUBLISHED = ServiceSpec(

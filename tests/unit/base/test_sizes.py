@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from api.rules import runoptions
+from api.rules.labels import runoptions
 from api.types.container import HostConfig
 from base.text import parse_byte_size
 from daemon.config import defaults

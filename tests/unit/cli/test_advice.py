@@ -11,8 +11,9 @@ import pytest
 from api.client.client import Client, Unreachable
 from api.client.target import resolve
 from api.errors import Conflict, Forbidden, NotFound
-from api.rules import hints, httplabels
-from api.rules.grants import Need, Scope
+from api.rules.access.grants import Need, Scope
+from api.rules.labels import httplabels
+from api.rules.wording import hints
 from api.types.access import ClientView
 from api.types.httpproxy import RouteReport
 from api.types.labels import DEPLOYED_BY, SCHEDULE, STACK_LABEL

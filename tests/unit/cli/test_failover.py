@@ -20,9 +20,9 @@ from api.client.client import Unreachable
 from api.client.target import Target, context_file, resolve
 from api.client.transport import SocketTransport
 from api.errors import KIND_HEADER, Forbidden, InvalidArgument, Unavailable
-from api.rules import managerlist
-from api.rules.managerlist import ManagerList
-from api.rules.specparts import with_constraints
+from api.rules.network import managerlist
+from api.rules.network.managerlist import ManagerList
+from api.rules.specs.specparts import with_constraints
 from api.types.access import ACCESS_PORT, IssuedCertificate
 from api.types.image import ImageBrief
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from api.errors import Conflict, InvalidArgument
-from api.rules.sshaddress import parse_destination
+from api.rules.network.sshaddress import parse_destination
 from api.types.objects import Wire
 from api.types.servicestatus import HomeReport, ServiceReport, VolumesReport
 from api.types.swarm_views import NodeView, TaskView

@@ -8,7 +8,7 @@ import tracemalloc
 import pytest
 
 from api.errors import InvalidArgument
-from api.rules.specdiff import describe_differences
+from api.rules.specs.specdiff import describe_differences
 from api.types import lenient
 from api.types.logs import LogBatchView, LogLineView
 from api.types.swarm import ServiceSpec

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from api.rules.architectures import why_unsupported
+from api.rules.specs.architectures import why_unsupported
 
 
 @pytest.mark.parametrize(

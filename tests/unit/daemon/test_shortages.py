@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from api.rules.descriptions import hide_quotation, problem_reason
+from api.rules.wording.descriptions import hide_quotation, problem_reason
 from api.types.container import HostConfig
 from api.types.swarm import ContainerSpec, Mount, ResourceRequirements, Resources, TaskSpec
 from api.types.victims import BUILD_STEP, HOST_OUT_OF_MEMORY, oom_score_of

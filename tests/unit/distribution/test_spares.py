@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from api.errors import Forbidden, NotFound
 from api.rpc.swarm_methods import IMAGES_LOCATE
-from api.rules.hints import hint_for_task
+from api.rules.wording.hints import hint_for_task
 from api.types.imagetransfer import WantedImage
 from api.types.labels import DEPLOYED_BY
 from api.types.levels import LEVEL

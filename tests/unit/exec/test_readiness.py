@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.rules.descriptions import hide_quotation
+from api.rules.wording.descriptions import hide_quotation
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec

@@ -7,8 +7,8 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from api.rules.descriptions import hide_quotation
-from api.rules.taskerrors import UNHEALTHY_CONTAINER
+from api.rules.wording.descriptions import hide_quotation
+from api.rules.wording.taskerrors import UNHEALTHY_CONTAINER
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import StartChecks

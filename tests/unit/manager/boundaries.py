@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from msgspec import inspect
 
-from api.rules import runoptions
+from api.rules.labels import runoptions
 from manager.labels import names
 
 INTEGERS = (-(2**63) - 1, -(2**63), -1, 0, 1, 2**31, 2**63 - 1, 2**64 - 1, 2**64)

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
-from api.rules.volumenames import bind_name
+from api.rules.volumes.volumenames import bind_name
 from api.types.datarecords import DataRecord
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.labelstate import BackupStatus, SlotStatus

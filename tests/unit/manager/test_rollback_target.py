@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.rules import accesscontrol, httplabels
-from api.rules.references import VERSION_OF
+from api.rules.labels import accesscontrol, httplabels
+from api.rules.labels.references import VERSION_OF
 from api.types.labels import DEPLOYED_BY
 from api.types.objects import UpdateStatus
 from api.types.secret import DependencySpec, Secret

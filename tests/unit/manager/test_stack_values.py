@@ -7,7 +7,7 @@ import pytest_asyncio
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.rules.specparts import with_container
+from api.rules.specs.specparts import with_container
 from api.types.labels import STACK_LABEL
 from api.types.stacks import LockBody, Origin, ResultBody, StackRevision
 from api.types.values import EnvFileUse, Field, Layout, Move, Part, ServiceUses, StackValues, Use, Value, ValuesBody

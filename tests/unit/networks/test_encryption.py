@@ -9,7 +9,7 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
-from api.rules.esp import OVERHEAD_BYTES, is_requested, pair_key
+from api.rules.network.esp import OVERHEAD_BYTES, is_requested, pair_key
 from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import SendingKey
 from worker.engine.networks.kernel import xfrm

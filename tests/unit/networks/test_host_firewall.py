@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from api.client.responses import error_of
-from api.rules.nodeaddresses import normalize
+from api.rules.network.nodeaddresses import normalize
 from api.types.firewall import FilteredPort, NodeFirewall
 from api.types.levels import LEVEL, OLDEST_LEVEL
 from api.types.objects import Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Service

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from api.errors import Conflict, InvalidArgument, Unavailable
-from api.rules.ipam import (
+from api.rules.network.ipam import (
     AddressPools,
     SubnetIndex,
     choose_subnet,

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotSupported, Unavailable
-from api.rules.ipam import AddressPools, choose_local, make_subnet6
+from api.rules.network.ipam import AddressPools, choose_local, make_subnet6
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from base.ids import hex_id

@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from api.rules import pagestatus
+from api.rules.rollout import pagestatus
 from api.types.readiness import NO_RESPONSE, PageRequest
 from base.http.heads import ResponseHead
 from lab.paths import TOOLS

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
-from api.rules.ipam import AddressPools
+from api.rules.network.ipam import AddressPools
 from api.types.network import IPAM, ConfigReference, IPAMConfig, NetworkCreate
 from base.ids import hex_id
 from worker.engine.networks.filters import make_matcher

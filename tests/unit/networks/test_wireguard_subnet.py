@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from api.rules.descriptions import hide_quotation
+from api.rules.wording.descriptions import hide_quotation
 from api.types.wireguard import LINK, Phase, WireGuardPeer, WireGuardPlan
 from tests.support.waiting import eventually
 from worker.engine.networks.wireguard import link, node, peers

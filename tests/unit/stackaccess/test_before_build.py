@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from api.errors import Forbidden
-from api.rules.grants import Need, Scope
+from api.rules.access.grants import Need, Scope
 from api.server.http import Route
 from api.types.stacks import ONE_OFF_LABEL
 from cli.swarm.access import gitexclude

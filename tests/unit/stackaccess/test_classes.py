@@ -7,8 +7,8 @@ import pytest
 from msgspec import inspect
 
 from api.errors import Forbidden
-from api.rules import httplabels, runoptions
-from api.rules.grants import Scope
+from api.rules.access.grants import Scope
+from api.rules.labels import httplabels, runoptions
 from api.server.access.routes import ADMINS, AUDITED, READERS
 from api.server.http import Route, reply
 from api.types.build import BuildRequest
@@ -164,7 +164,9 @@ def test_every_label_is_free_or_has_a_violation():
     known = {*names.NAMES, names.FOLLOW, *names.FAMILIES, *(runoptions.PREFIX + name for name in runoptions._OPTIONS)}
     known -= {runoptions.PREFIX, httplabels.ROUTE}
     restricted = set(map(labels.key_of, LABELS))
-    assert sorted(map(labels.key_of, known)) == sorted([*labels.FREE, *restricted]), "see api/rules/labelgrants.py"
+    assert sorted(map(labels.key_of, known)) == sorted([*labels.FREE, *restricted]), (
+        "see api/rules/access/labelgrants.py"
+    )
     assert restricted >= labels.NAMING
 
 

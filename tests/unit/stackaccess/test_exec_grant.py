@@ -9,7 +9,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules.grants import check_grant
+from api.rules.access.grants import check_grant
 from api.server.http import Route, body_of, reply
 from api.server.requestkeys import VISIBLE_RUNS
 from api.types.access import GrantsBody

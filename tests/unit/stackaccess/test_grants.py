@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from api.errors import Forbidden, InvalidArgument
-from api.rules.grants import Scope, equals_root
+from api.rules.access.grants import Scope, equals_root
 from api.types.access import ApiClient, ClientBody
 from api.types.auth import AuthConfig
 from api.types.dataplan import DataRequest

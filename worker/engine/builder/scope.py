@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
-from api.rules.grants import Need, Scope, ungrantable_need
+from api.rules.access.grants import Need, Scope, ungrantable_need
 from api.types.base import fields_of
 from api.types.build import BuildRequest
 from worker.engine.images.model import ImageConfig

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules.architectures import architecture_of
+from api.rules.specs.architectures import architecture_of
 
 _ARM = ("v8", "v7", "v6", "v5")
 _USUAL = {"arm": "v7", "arm64": "v8"}

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, Unavailable
-from api.rules.ipam import mac_of, parse_address, parse_address6
+from api.rules.network.ipam import mac_of, parse_address, parse_address6
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from worker.engine.networks.model import GATEWAY_NETWORK, EndpointRecord, NetworkRecord
 from worker.engine.networks.store import NetworkStore

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import InvalidArgument
-from api.rules.ipam import AddressPools
+from api.rules.network.ipam import AddressPools
 from worker.engine.networks.firewall import quote
 from worker.engine.networks.firewall.rules import ANY
 

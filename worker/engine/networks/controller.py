@@ -11,7 +11,7 @@ from http import HTTPStatus
 from pathlib import Path
 
 from api.errors import Conflict, Forbidden, NotFound, Unavailable
-from api.rules import nodenetworks
+from api.rules.network import nodenetworks
 from api.types.dataplane import OverlayChange
 from api.types.endpoint import EndpointSettings
 from api.types.firewall import NodeFirewall

@@ -8,7 +8,7 @@ from ipaddress import IPv4Network
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden
-from api.rules.ipam import mac_of, paired_ipv6_address, parse_address
+from api.rules.network.ipam import mac_of, paired_ipv6_address, parse_address
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.network import OPTION_INTERFACE
 from base.ids import hex_id, short_id

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules import publishing
+from api.rules.labels import publishing
 from api.types.dataplane import Overlay, OverlayPort
 from worker.engine.networks.firewall.rules import ANY, ANY6
 

@@ -19,7 +19,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError
-from api.rules.ipam import Subnet, choose_subnet, make_subnet, make_subnet6
+from api.rules.network.ipam import Subnet, choose_subnet, make_subnet, make_subnet6
 from api.types.network import OPTION_MTU, IPAMConfig
 from base.ids import hex_id
 from worker.engine.database.records import Delete, Put

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, NotFound, NotSupported
-from api.rules.networkcheck import is_family_enabled
+from api.rules.network.networkcheck import is_family_enabled
 from api.types.network import OPTION_IPV4, OPTION_IPV6, Network, NetworkCreate, NetworkCreated
 from base.ids import hex_id
 from worker.engine.database.records import Delete, Put

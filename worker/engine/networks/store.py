@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotSupported, ShoalError
-from api.rules.ipam import AddressPools, Subnet, make_subnet, make_subnet6, parse_address, parse_address6
-from api.rules.networkcheck import NEED_IPV4, check_name
+from api.rules.network.ipam import AddressPools, Subnet, make_subnet, make_subnet6, parse_address, parse_address6
+from api.rules.network.networkcheck import NEED_IPV4, check_name
 from api.types.endpoint import EndpointSettings
 from api.types.network import IPAM, OPTION_MTU, ConfigReference, IPAMConfig, Network, NetworkContainer, NetworkCreate
 from base.clock import rfc3339nano

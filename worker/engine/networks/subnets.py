@@ -6,7 +6,7 @@ from collections.abc import Collection
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from api.errors import Forbidden, InvalidArgument, NotFound, NotSupported
-from api.rules.ipam import (
+from api.rules.network.ipam import (
     AddressPools,
     Subnet,
     choose_local,

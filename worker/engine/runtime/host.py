@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import InvalidArgument
-from api.rules.architectures import architecture_of
+from api.rules.specs.architectures import architecture_of
 from base.usernamespace import is_in_user_namespace
 from worker.engine.runtime import apparmor, capabilities
 

@@ -21,8 +21,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError, Unavailable
-from api.rules.volumenames import old_copy_name
-from api.rules.volumeowner import parse_owner
+from api.rules.volumes.volumenames import old_copy_name
+from api.rules.volumes.volumeowner import parse_owner
 from api.types.labels import OWNER_LABEL
 from api.types.volume import Volume, VolumeCreate, VolumeList, VolumePruneReport, VolumeUsage
 from api.types.volumeidentity import OLD_COPY_LABEL, Claim, EmptyStart, VolumeIdentity, describe_mismatch

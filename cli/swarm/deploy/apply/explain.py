@@ -9,10 +9,10 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import ShoalError
-from api.rules import accesscontrol
-from api.rules.httplabels import is_on_ingress
+from api.rules.labels import accesscontrol
+from api.rules.labels.httplabels import is_on_ingress
 from api.rules.rollout.reasons import ALLOW_BROKEN, Code, Line, Reason
-from api.rules.waits import has_code
+from api.rules.wording.waits import has_code
 from api.types import waits
 from api.types.container import ContainerBrief
 from api.types.swarm_views import NodeView, ServiceView, TaskView

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from api.errors import InvalidArgument, ShoalError
-from api.rules.descriptions import hide_quotation
 from api.rules.rollout.reasons import Line
+from api.rules.wording.descriptions import hide_quotation
 from api.types.stacks import Failure
 from cli.output import LOG_PREFIX, make_printable
 

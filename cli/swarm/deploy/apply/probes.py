@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import NotFound
-from api.rules import httplabels, pagestatus, publishing
+from api.rules.labels import httplabels, publishing
+from api.rules.rollout import pagestatus
 from api.rules.rollout.addresses import Address, Certificate, judge_port, judge_task, judge_url, name_port
 from api.rules.rollout.state import Terms
 from api.types.readiness import PortRequest, PortResponse, UrlResponse

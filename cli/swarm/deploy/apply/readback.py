@@ -6,8 +6,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import httplabels, rollbacks
-from api.rules.specdiff import describe_differences
+from api.rules.labels import httplabels
+from api.rules.specs.specdiff import describe_differences
+from api.rules.stacks import rollbacks
 from api.types.labels import SCHEDULE
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.swarm import Deployed

@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec import UNSET
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.swarm import STOP_GRACE_NS, ServiceSpec
 from api.types.swarm_views import TaskView
 from base.clock import NS, parse_time

@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 from api.client.client import Client
 from api.errors import ShoalError
-from api.rules import httplabels, publishing
-from api.rules.httplabels import HttpLabels
+from api.rules.labels import httplabels, publishing
+from api.rules.labels.httplabels import HttpLabels
 from api.rules.rollout.addresses import describe_result
 from api.rules.rollout.decide import CERTIFICATE_S
 from api.types.firewall import NodeFirewall

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.rules.rollout.addresses import list_renamed
 from api.rules.rollout.state import Service, Terms
 from api.types.labels import CANARY, SCHEDULE

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.errors import Forbidden, NotFound
-from api.rules.staticfiles import directories_of
+from api.rules.labels.staticfiles import directories_of
 from api.types.image import MissingDirectories
 from api.types.labels import ASSETS
 from api.types.swarm import ServiceSpec

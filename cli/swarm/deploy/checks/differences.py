@@ -12,8 +12,8 @@ from contextlib import suppress
 from ipaddress import IPv4Network
 from typing import Final
 
-from api.rules import httplabels, publishing
-from api.rules.specparts import constraints_of
+from api.rules.labels import httplabels, publishing
+from api.rules.specs.specparts import constraints_of
 from api.types.labels import MESH, VOLUMES
 from api.types.mountsharing import has_writable_data, repository_of
 from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, PortConfig, ServiceSpec

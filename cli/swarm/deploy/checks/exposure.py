@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import accesscontrol, httplabels, publishing
-from api.rules.specparts import with_container
+from api.rules.labels import accesscontrol, httplabels, publishing
+from api.rules.specs.specparts import with_container
 from api.types.labels import INTERNAL_ONLY, MESH
 from api.types.network import Network
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec

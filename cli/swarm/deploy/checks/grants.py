@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from api.client.client import Client
 from api.errors import ShoalError
-from api.rules import httplabels
-from api.rules.grants import Scope
+from api.rules.access.grants import Scope
+from api.rules.labels import httplabels
 from api.types.access import ADMIN, ROLE_LABEL, STACK, ClientView, GrantCheck, PlannedBuild
 from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo

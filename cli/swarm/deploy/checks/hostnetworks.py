@@ -7,7 +7,7 @@ from ipaddress import ip_interface, ip_network
 from typing import Final
 
 from api.client.client import Client
-from api.rules.specparts import constraints_of, with_constraints
+from api.rules.specs.specparts import constraints_of, with_constraints
 from api.types.labels import VOLUMES
 from api.types.network import Network
 from api.types.volumelocations import NODE_IS

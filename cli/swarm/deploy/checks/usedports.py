@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 
 from api.client.client import Client
-from api.rules import publishing
+from api.rules.labels import publishing
 from api.types.readiness import Listener, NodeListeners
 from api.types.swarm import PortConfig, ServiceSpec
 from cli.swarm.common.retry import call_with_retries

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from api.client.client import Client, segment
 from api.errors import InvalidArgument, ShoalError
-from api.rules.origin import inherit_origin
-from api.rules.references import files_of
-from api.rules.specdiff import describe_file_differences, with_same_run
-from api.rules.specform import normal_task
+from api.rules.labels.origin import inherit_origin
+from api.rules.labels.references import files_of
+from api.rules.specs.specdiff import describe_file_differences, with_same_run
+from api.rules.specs.specform import normal_task
 from api.types.labels import SCHEDULE
 from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest

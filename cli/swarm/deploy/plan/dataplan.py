@@ -11,7 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.rules.specparts import constraints_of, with_constraints
+from api.rules.specs.specparts import constraints_of, with_constraints
 from api.types.dataplan import DataPlan, DataRequest, Refusal, RefusalCode
 from api.types.labels import CANARY
 from api.types.volumelocations import LOCATION_LABEL

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from api.rules import accesscontrol
-from api.rules.accesscontrol import password_files
+from api.rules.labels import accesscontrol
+from api.rules.labels.accesscontrol import password_files
 from api.types.swarm import ServiceSpec
 
 

@@ -8,7 +8,8 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules import publishing, runoptions, templates
+from api.rules.labels import publishing, runoptions
+from api.rules.specs import templates
 from api.types.labels import PORT_CHECK, SCHEDULE
 from api.types.network import NetworkCreate
 from api.types.swarm import ServiceSpec

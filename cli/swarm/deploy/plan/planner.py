@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.rules.hints import describe_accepted
+from api.rules.wording.hints import describe_accepted
 from api.types.dataplan import DataPlan, DataRequest, DataService, RefusalCode
 from api.types.labels import CANARY
 from api.types.site import SiteReport

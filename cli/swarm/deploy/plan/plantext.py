@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from api.rules import httplabels, publishing
+from api.rules.labels import httplabels, publishing
 from api.types.datarecords import SLOT
 from api.types.labels import CANARY, MESH, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.labels import CANARY
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.model import Stack

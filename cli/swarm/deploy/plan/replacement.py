@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from api.rules import accesscontrol, httplabels
-from api.rules.httplabels import HttpLabels
+from api.rules.labels import accesscontrol, httplabels
+from api.rules.labels.httplabels import HttpLabels
 from api.types.labels import CANARY, SCHEDULE
 from api.types.mountsharing import is_same_program
 from api.types.swarm import Resources, ServiceSpec

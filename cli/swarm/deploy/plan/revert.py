@@ -13,10 +13,10 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import NotFound
-from api.rules import accesscontrol, httplabels, secretenv
-from api.rules.origin import inherit_origin
-from api.rules.rollbackdata import with_location_of, with_present_data
-from api.rules.specform import normal_task, without_file_ids
+from api.rules.labels import accesscontrol, httplabels, secretenv
+from api.rules.labels.origin import inherit_origin
+from api.rules.specs.specform import normal_task, without_file_ids
+from api.rules.stacks.rollbackdata import with_location_of, with_present_data
 from api.types.labels import AFTER, BACKUP, SCALE, SCHEDULE
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import PinnedImage, ServiceSpec

@@ -1,13 +1,14 @@
-"""Applies the rule of `api.rules.rollbacks` to a whole stack, in which routes and data can move between services.
-Pure."""
+"""Applies the rule of `api.rules.stacks.rollbacks` to a whole stack, in which routes and data can move between
+services. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
-from api.rules import accesscontrol, backuplabels, httplabels, rollbacks
-from api.rules.accesscontrol import Loss
-from api.rules.httppolicy import FORWARD_AUTH
+from api.rules.labels import accesscontrol, backuplabels, httplabels
+from api.rules.labels.accesscontrol import Loss
+from api.rules.labels.httppolicy import FORWARD_AUTH
+from api.rules.stacks import rollbacks
 from api.types.labels import BACKUP
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.plan.replacement import shares_data, shares_route

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from api.rules import httplabels
-from api.rules.httplabels import HttpLabels
+from api.rules.labels import httplabels
+from api.rules.labels.httplabels import HttpLabels
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.plan.withdrawals import SERVED, Withdrawal
 

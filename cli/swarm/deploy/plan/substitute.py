@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from api.rules.specparts import constraints_of
+from api.rules.specs.specparts import constraints_of
 from api.types.volumelocations import LOCATION_LABEL, Location, location_name
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.swarm import Deployed

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from api.rules import disposable, httplabels
+from api.rules.labels import disposable, httplabels
 from api.rules.rollout.addresses import Address, name_port
 from api.types.labels import BACKUP
 from api.types.swarm import ServiceSpec

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from api.rules.versiondigest import version_digest
+from api.rules.specs.versiondigest import version_digest
 from api.types.swarm import ServiceSpec
 from api.types.takeover import PendingVerdict
 from cli.swarm.deploy.plan import replacement

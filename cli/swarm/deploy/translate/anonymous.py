@@ -14,8 +14,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import NotFound, ShoalError
-from api.rules import disposable
-from api.rules.specparts import image_and_build, with_container
+from api.rules.labels import disposable
+from api.rules.specs.specparts import image_and_build, with_container
 from api.types.base import Api
 from api.types.container import ContainerBrief, MountPoint
 from api.types.labels import ANONYMOUS_LABEL, VOLUMES

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from api.rules import runoptions
+from api.rules.labels import runoptions
 from api.types.swarm import (
     AppArmorOptions,
     ContainerSpec,

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from api.rules.specform import normal_task
-from api.rules.specparts import with_container
+from api.rules.specs.specform import normal_task
+from api.rules.specs.specparts import with_container
 from api.types.labels import VOLUMES
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.model import StackService, mounts_of

@@ -9,8 +9,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import secretenv
-from api.rules.references import KEYED, compute_fingerprint, files_of
+from api.rules.labels import secretenv
+from api.rules.labels.references import KEYED, compute_fingerprint, files_of
 from api.types.secret import DATA_BYTES, DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
 from cli.swarm.common import userfiles

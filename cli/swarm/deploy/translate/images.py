@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, ShoalError, Upstream
-from api.rules.specparts import with_container
+from api.rules.specs.specparts import with_container
 from api.types.auth import LIMIT_REACHED, LOGIN_REFUSED
 from api.types.build import BuildKey
 from api.types.image import ImageBrief

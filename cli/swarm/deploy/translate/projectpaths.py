@@ -10,7 +10,7 @@ from pathlib import Path
 
 from api.client.client import Client
 from api.errors import InvalidArgument
-from api.rules.placeholders import PLACEHOLDER_BYTES_MAX, PLACEHOLDERS
+from api.rules.volumes.placeholders import PLACEHOLDER_BYTES_MAX, PLACEHOLDERS
 from api.types.readiness import ComposeContainers
 from api.types.swarm import ServiceSpec
 from api.types.volumeviews import SwarmVolumes

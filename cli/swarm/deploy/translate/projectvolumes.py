@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Final, NamedTuple
 
-from api.rules.volumeowner import parse_owner
+from api.rules.volumes.volumeowner import parse_owner
 from api.types.labels import CREATE_SUBPATH_LABEL, OWNER_LABEL
 from api.types.swarm import Mount, ServiceSpec, TmpfsOptions, VolumeOptions
 from cli.swarm.deploy.model import STACK, PathState, ProjectPaths, Workstation, mounts_of, service_name

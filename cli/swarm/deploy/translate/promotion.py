@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import NotFound
-from api.rules.specparts import with_container
+from api.rules.specs.specparts import with_container
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.lock import history_of

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from api.rules import references
-from api.rules.references import Reference
+from api.rules.labels import references
+from api.rules.labels.references import Reference
 from api.types.secret import Kind
 from cli.swarm.deploy.model import service_name
 from cli.swarm.deploy.translate.document import Section

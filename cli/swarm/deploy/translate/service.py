@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules import httplabels, publishing, runoptions
+from api.rules.labels import httplabels, publishing, runoptions
 from api.types.genericresource import DiscreteResource, GenericResource
 from api.types.labels import AFTER, DEPENDS_ON, DEPLOYED_BY, DNS, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from api.client.client import Client
-from api.rules.references import unkeyed_names
+from api.rules.labels.references import unkeyed_names
 from api.types.access import VersionKey
 from api.types.swarm_views import SpecView
 from api.types.system import SystemInfo

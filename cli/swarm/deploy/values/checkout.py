@@ -12,7 +12,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules.values import check_path
+from api.rules.stacks.values import check_path
 from cli.swarm.common import envfiles, git, userfiles
 from cli.swarm.deploy.values.marks import Marks
 from cli.swarm.deploy.values.project import Inputs, StoredProject

@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from api.rules.directories import FILES_MAX, describe_archive, portable_access
-from api.rules.references import files_of
-from api.rules.specparts import with_container
+from api.rules.labels.references import files_of
+from api.rules.specs.specparts import with_container
+from api.rules.stacks.directories import FILES_MAX, describe_archive, portable_access
 from api.types.secret import DependencySpec
 from api.types.swarm import DIRECTORY, ConfigReference, SecretReference, ServiceSpec
 from api.types.values import CopyUse, DirectoryView, ServiceUses

@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.references import files_of, find_in_labels
-from api.rules.specparts import with_container
+from api.rules.labels.references import files_of, find_in_labels
+from api.rules.specs.specparts import with_container
 from api.types.swarm import ServiceSpec
 from api.types.values import Field, Use
 from cli.swarm.deploy.model import SOURCE, Stack

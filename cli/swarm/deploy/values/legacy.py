@@ -10,7 +10,7 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from api.rules.references import files_of
+from api.rules.labels.references import files_of
 from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.values import ALL_NAMES, Field, ServiceUses, Use

@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from api.rules.accesscontrol import password_files
-from api.rules.references import KEYED, files_of, is_version_of
+from api.rules.labels.accesscontrol import password_files
+from api.rules.labels.references import KEYED, files_of, is_version_of
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ServiceSpec
 from api.types.values import ALL_NAMES, EnvFileUse, Field, Part, ServiceUses, Use

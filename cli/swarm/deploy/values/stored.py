@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.values import check_layout, check_path, check_value, latest
+from api.rules.stacks.values import check_layout, check_path, check_value, latest
 from api.types.values import Part, Use, Value, ValuesView
 from base.clock import rfc3339nano
 

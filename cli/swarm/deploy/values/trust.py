@@ -14,9 +14,10 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
-from api.rules import labelgrants, publishing, runoptions, secretenv
-from api.rules.accesscontrol import password_files
-from api.rules.references import files_of, find_in_labels, is_version_of
+from api.rules.access import labelgrants
+from api.rules.labels import publishing, runoptions, secretenv
+from api.rules.labels.accesscontrol import password_files
+from api.rules.labels.references import files_of, find_in_labels, is_version_of
 from api.types.labels import MAINTENANCE
 from api.types.swarm import ServiceSpec
 from api.types.values import ALL_NAMES, Field, ServiceUses, Use, Value

@@ -17,7 +17,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules.references import files_of
+from api.rules.labels.references import files_of
 from api.types.swarm import ServiceSpec
 from api.types.values import UNKNOWN_USES, EnvFileUse, Field, Part, ServiceUses, Use
 from cli.swarm.deploy.model import SOURCE, File, Stack, Workstation, service_name

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from aiohttp import web
 
-from api.rules.grants import EXEC, Need
+from api.rules.access.grants import EXEC, Need
 from api.server.http import query_text, reply
 from api.server.requestkeys import GRANT_USE, VISIBLE_RUNS
 from api.types.objects import Service

@@ -9,7 +9,7 @@ from contextlib import suppress
 from aiohttp import web
 
 from api.errors import ShoalError
-from api.rules.grants import Need
+from api.rules.access.grants import Need
 from api.types.objects import Service, Task
 from base.supervise import run_alongside
 from daemon.access.stack.call import Call

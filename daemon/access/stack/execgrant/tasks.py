@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 
 from api.errors import Forbidden, NotFound, Unavailable
-from api.rules.grants import EXEC, Need
+from api.rules.access.grants import EXEC, Need
 from api.server.http import read_json
 from api.server.requestkeys import BODY
 from api.types.base import Api

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from api.rules.specparts import constraints_of
+from api.rules.specs.specparts import constraints_of
 from api.types.datarecords import SLOT
 from api.types.labels import SCHEDULE
 from api.types.objects import Node, NodeState

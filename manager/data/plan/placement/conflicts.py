@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping, Sequence
 
-from api.rules.specparts import constraints_of
+from api.rules.specs.specparts import constraints_of
 from api.types.dataplan import RefusalCode
 from manager.data.places import describe_place
 from manager.data.plan import copies

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from api.rules.specparts import constraints_of, with_constraints
+from api.rules.specs.specparts import constraints_of, with_constraints
 from api.types.dataplan import RefusalCode
 from api.types.labels import PREFER, VOLUMES
 from manager.data.locations import location_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from api.rules.specparts import constraints_of
+from api.rules.specs.specparts import constraints_of
 from api.types.labels import PREFER
 from api.types.swarm import ServiceSpec
 from manager.data.places import Place, describe_place, is_path, places_of

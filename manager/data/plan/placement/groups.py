@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.specparts import constraints_of
+from api.rules.specs.specparts import constraints_of
 from api.types.labels import PREFER, VOLUMES
 from api.types.objects import Node
 from manager.data.places import describe_place, is_path, name_for_slot

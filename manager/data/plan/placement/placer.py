@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.rules.specparts import constraints_of, image_and_build
+from api.rules.specs.specparts import constraints_of, image_and_build
 from api.types.dataplan import DataPlacement
 from api.types.labels import CANARY, SCHEDULE
 from api.types.lease import is_exclusive

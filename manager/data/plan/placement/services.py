@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.rules.specparts import constraints_of
+from api.rules.specs.specparts import constraints_of
 from api.types.labels import VOLUMES
 from api.types.mountsharing import TIME_ZONE_FILES, volumes_of_all_replicas
 from api.types.volumelocations import (

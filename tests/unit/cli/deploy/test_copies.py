@@ -6,7 +6,7 @@ import gzip
 import os
 from pathlib import Path
 
-from api.rules.directories import describe_archive
+from api.rules.stacks.directories import describe_archive
 from api.types.swarm import DIRECTORY_BYTES_MAX
 from cli.swarm.deploy.translate.copies import SECRET_BYTES, copy_of
 

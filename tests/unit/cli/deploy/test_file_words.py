@@ -5,9 +5,9 @@ from argparse import Namespace
 import pytest
 from msgspec.structs import replace
 
-from api.rules import composewords
-from api.rules.hints import hint_for_task
-from api.rules.specdiff import describe_file_differences, with_same_run
+from api.rules.specs.specdiff import describe_file_differences, with_same_run
+from api.rules.wording import composewords
+from api.rules.wording.hints import hint_for_task
 from api.types.labels import DEPLOYED_BY, SCHEDULE
 from api.types.objects import Task, TaskStatus
 from api.types.swarm import (

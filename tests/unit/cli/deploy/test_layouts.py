@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules.directories import describe_archive
+from api.rules.stacks.directories import describe_archive
 from api.types.stacks import Origin, Result, RevisionBody, RevisionView, StackHistory
 from api.types.swarm import DIRECTORY, ContainerSpec, FileTarget, SecretReference, ServiceSpec, TaskSpec
 from api.types.values import (

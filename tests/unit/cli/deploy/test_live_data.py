@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from cli.swarm.oneoff.livedata import protection_beside
 from tests.unit.data.stacks import mounting, stack_of
 

@@ -6,8 +6,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from api.rules import revisiondiff, specdiff
-from api.rules.specparts import with_container
+from api.rules.specs import specdiff
+from api.rules.specs.specparts import with_container
+from api.rules.stacks import revisiondiff
 from api.types.labels import BUILD_KEY
 from api.types.mountsharing import start_first_warning
 from api.types.swarm import IMAGE_ID_LABEL, PinnedImage

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from api.rules import publishing
+from api.rules.labels import publishing
 from api.rules.rollout.addresses import Address
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import (

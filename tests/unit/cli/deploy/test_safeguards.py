@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.rules import httplabels, rollbacks
+from api.rules.labels import httplabels
+from api.rules.stacks import rollbacks
 from api.types.swarm import ContainerSpec, Mount, ServiceSpec, TaskSpec
 from cli.swarm.deploy.plan import safeguards, sharedhosts, withdrawals
 

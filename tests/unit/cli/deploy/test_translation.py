@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from api.errors import InvalidArgument
-from api.rules import templates
+from api.rules.specs import templates
 from api.types.swarm import DIRECTORY, ServiceSpec
 from cli.swarm.deploy.model import Copy, Stack, Workstation
 from cli.swarm.deploy.notes import group_notes

@@ -6,7 +6,7 @@ import hashlib
 
 import pytest
 
-from api.rules.references import unkeyed_names
+from api.rules.labels.references import unkeyed_names
 from api.types.swarm_views import SpecView, Version
 from cli.swarm.deploy.model import Versioning, Workstation
 from cli.swarm.deploy.translate.stack import translate

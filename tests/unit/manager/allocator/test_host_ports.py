@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api import errors
-from api.rules.hints import hint_for_task
+from api.rules.wording.hints import hint_for_task
 from api.types.objects import Endpoint, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
 from manager import operations as ops

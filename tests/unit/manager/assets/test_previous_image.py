@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules.staticfiles import directories_of
+from api.rules.labels.staticfiles import directories_of
 from api.types.assets import AssetImage
 from api.types.imagetransfer import NeededImagesRequest, WantedImage
 from api.types.labels import STACK_LABEL

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.rules.esp import pair_key
+from api.rules.network.esp import pair_key
 from api.types.dataplane import Overlay
 from api.types.objects import Encryption, NetworkAttachment, Node, NodeDescription, SendingKey
 from api.types.swarm import Driver

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
-from api.rules import httplabels, httppolicy
+from api.rules.labels import httplabels, httppolicy
 from api.types.httpproxy import HttpBackend, RateLimit
 from api.types.objects import NodeDescription, Service
 from api.types.secret import DependencySpec, Kind, Secret

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.httpproxy import CONFIG_ID, HttpBackend, HttpCertificate, HttpConfig, HttpSettingsChange
 from api.types.objects import Endpoint, NodeDescription, Service
 from api.types.secret import DependencySpec

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules import constraints
+from api.rules.specs import constraints
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeState, NodeStatus, Task, TaskState
 from api.types.swarm import Driver, Placement, PlacementPreference, Platform, SpreadOver
 from base.clock import NS

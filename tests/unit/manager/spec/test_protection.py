@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules import accesscontrol, httplabels, httppolicy
+from api.rules.labels import accesscontrol, httplabels, httppolicy
 from api.types.objects import Endpoint, Service, Task, TaskState, UpdateStatus, VirtualIP
 from api.types.secret import DependencySpec, Secret
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.rules.specdiff import describe_differences
+from api.rules.specs.specdiff import describe_differences
 from api.types.swarm import ContainerSpec, Mount, Placement, ResourceRequirements, Resources, RestartPolicy, TaskSpec
 from base.clock import NS
 from manager.spec.specequal import specs_equal

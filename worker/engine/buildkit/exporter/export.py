@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotSupported, ShoalError
-from api.rules.grants import Need
+from api.rules.access.grants import Need
 from api.types.auth import AuthConfig
 from api.types.build import Built
 from base.supervise import to_its_end

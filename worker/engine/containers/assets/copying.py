@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.rules.staticfiles import is_hidden, is_static
+from api.rules.labels.staticfiles import is_hidden, is_static
 from worker.engine.containers.rootfs import layered
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.freespace import FreeSpace

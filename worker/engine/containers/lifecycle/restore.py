@@ -16,7 +16,7 @@ import os
 from pathlib import Path
 
 from api.errors import NotFound, ShoalError
-from api.rules.taskerrors import LOST
+from api.rules.wording.taskerrors import LOST
 from base.hostsocket import DOCKER
 from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.lifecycle.attachments import Attachments

@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from api.errors import Internal, InvalidArgument
-from api.rules.nodeaddresses import normalize
+from api.rules.network.nodeaddresses import normalize
 from api.types.wireguard import LINK as WIREGUARD_LINK
 from base.offload import Pool
 from worker.engine.networks.firewall import gaterules, inputchains, quote, rules

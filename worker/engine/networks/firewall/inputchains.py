@@ -9,7 +9,7 @@ from contextlib import suppress
 import msgspec
 
 from api.errors import Internal
-from api.rules.iptables import accept_command
+from api.rules.network.iptables import accept_command
 from worker.engine.networks.firewall import legacy
 from worker.engine.networks.firewall.foreignrules import ForeignChain
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from api.errors import Internal
-from api.rules.nodeaddresses import digest_of, normalize
+from api.rules.network.nodeaddresses import digest_of, normalize
 from base.atomicfile import write_durably
 from worker.engine.networks.firewall.gate import MANAGERS, Gate
 

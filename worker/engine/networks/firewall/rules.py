@@ -28,7 +28,7 @@ from ipaddress import ip_network
 import msgspec
 
 from api.errors import InvalidArgument
-from api.rules.ipam import parse_address6
+from api.rules.network.ipam import parse_address6
 from api.types.wireguard import LINK as WIREGUARD_LINK
 from worker.engine.networks.firewall import quote
 from worker.engine.networks.model import (

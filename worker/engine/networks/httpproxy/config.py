@@ -29,7 +29,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_network
 from typing import Final
 
-from api.rules.httplabels import HEALTH_PATH
+from api.rules.labels.httplabels import HEALTH_PATH
 from api.types.httpproxy import HttpListeners
 from worker.engine.networks.httpproxy import forwardauth, logformat, pages, policy, secondtry
 from worker.engine.networks.httpproxy.desired import Desired

@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from api.rules.httplabels import CHALLENGE_PATH, NO_POLICY, PATH_PATTERN
-from api.rules.httppolicy import HOST_PATTERN, SERVICE_PATTERN
+from api.rules.labels.httplabels import CHALLENGE_PATH, NO_POLICY, PATH_PATTERN
+from api.rules.labels.httppolicy import HOST_PATTERN, SERVICE_PATTERN
 from api.types.dataplane import OverlayService, OverlayTask
 from api.types.httpproxy import HttpBackend, HttpListeners, HttpRoute
 from worker.engine.networks.httpproxy import policy, secondtry

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from api.rules import pagestatus
+from api.rules.rollout import pagestatus
 from api.types.readiness import NO_RESPONSE, RESPONSE_S, USER_AGENT, PageRequest
 from base.http import heads, pages
 from worker.engine.syscalls import netns

@@ -16,9 +16,9 @@ from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from api.rules import httppolicy
-from api.rules.httplabels import PATH_PATTERN
-from api.rules.httppolicy import HEADER_PATTERN, HOST_PATTERN, SERVICE_PATTERN, USER_PATTERN
+from api.rules.labels import httppolicy
+from api.rules.labels.httplabels import PATH_PATTERN
+from api.rules.labels.httppolicy import HEADER_PATTERN, HOST_PATTERN, SERVICE_PATTERN, USER_PATTERN
 from api.types.httpproxy import HttpPolicy
 from worker.engine.networks.httpproxy import pages
 from worker.engine.networks.httpproxy.forwardauth import COOKIES_MAX

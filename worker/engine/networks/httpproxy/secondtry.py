@@ -25,7 +25,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from api.rules.staticfiles import EXTENSIONS
+from api.rules.labels.staticfiles import EXTENSIONS
 
 NAME: Final = "static"
 """Of the backend, the frontend, and its table, which counts the second tries in each route's backend."""

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError, Unavailable
-from api.rules.ipam import parse_address6
+from api.rules.network.ipam import parse_address6
 from api.types.dispatch import AttachRequest, AttachResponse
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.swarm import NetworkSpec

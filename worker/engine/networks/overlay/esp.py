@@ -23,7 +23,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, NotSupported, Unavailable
-from api.rules.esp import KEY_BYTES, SECRET_BYTES
+from api.rules.network.esp import KEY_BYTES, SECRET_BYTES
 from api.types.dataplane import Overlay
 from api.types.objects import Encryption, SendingKey
 from base import decoding

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 import msgspec
 
-from api.rules.esp import direction_name, pair_key
+from api.rules.network.esp import direction_name, pair_key
 from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import SendingKey
 from worker.engine.networks.kernel.xfrm import ANY, GUARDS, Policy, State

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import msgspec
 
-from api.rules.ipam import mac_of
+from api.rules.network.ipam import mac_of
 from api.types.dataplane import Overlay
 from worker.engine.files.descriptors import open_descriptor
 from worker.engine.networks.kernel import links6

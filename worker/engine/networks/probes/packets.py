@@ -15,7 +15,7 @@ from functools import lru_cache
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
-from api.rules.ipam import mac_of
+from api.rules.network.ipam import mac_of
 from worker.engine.networks.probes.ring import Notice
 
 BROADCAST = b"\xff" * 6

@@ -14,7 +14,7 @@ from ipaddress import ip_network
 from pathlib import Path
 
 from api.errors import Internal
-from api.rules import httplabels
+from api.rules.labels import httplabels
 from api.types.readiness import ClosedPort, Listener
 from base.text import parse_whole_number
 from worker.engine.networks.dns.etcfiles import EMBEDDED_DNS

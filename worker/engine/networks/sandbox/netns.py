@@ -17,7 +17,7 @@ from typing import BinaryIO, Concatenate, ParamSpec, TypeVar
 from msgspec.structs import replace
 
 from api.errors import Internal
-from api.rules.ipam import parse_routes
+from api.rules.network.ipam import parse_routes
 from base import faultpoint
 from base.offload import Pool
 from worker.engine.networks import macvlan

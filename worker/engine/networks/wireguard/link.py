@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import Internal, NotSupported
-from api.rules.ipam import parse_routes
+from api.rules.network.ipam import parse_routes
 from api.types.wireguard import LINK, is_part_of
 from base.atomicfile import write_durably
 from base.programs import quote_last_line

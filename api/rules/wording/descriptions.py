@@ -16,7 +16,7 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import Final
 
-from api.rules.logins import HIDDEN, without_logins
+from api.rules.wording.logins import HIDDEN, without_logins
 from api.types.auth import LOGIN_REFUSED
 from api.types.objects import MISPLACED
 from api.types.victims import HOST_OUT_OF_MEMORY

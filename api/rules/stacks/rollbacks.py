@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
-from api.rules import accesscontrol, backuplabels, httplabels
-from api.rules.httplabels import HttpLabels
+from api.rules.labels import accesscontrol, backuplabels, httplabels
+from api.rules.labels.httplabels import HttpLabels
 from api.types.swarm import ServiceSpec
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument
-from api.rules.logins import LOGIN
+from api.rules.wording.logins import LOGIN
 from base.text import decode_text_file, parse_whole_number
 
 NEWEST_KEPT: Final = 5

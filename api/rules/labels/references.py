@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from api.rules import secretenv
+from api.rules.labels import secretenv
 from api.types.labels import BACKUP_SECRET
 from api.types.secret import DependencySpec
 from api.types.swarm import ServiceSpec

@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.rules import httppolicy
-from api.rules.httppolicy import HEADER, HOST_PATTERN, Options, parse_boolean
+from api.rules.labels import httppolicy
+from api.rules.labels.httppolicy import HEADER, HOST_PATTERN, Options, parse_boolean
 from api.types.httpproxy import HttpBackend, HttpPolicy
 from api.types.swarm import ServiceSpec
 from base.text import parse_whole_number

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.rules.specparts import constraints_of, with_constraints
+from api.rules.specs.specparts import constraints_of, with_constraints
 from api.types.labels import VOLUMES
 from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.swarm import ServiceSpec

@@ -13,9 +13,9 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from api.rules import composewords
-from api.rules.logins import HIDDEN, origin_of, variable_name
-from api.rules.specform import normal_service
+from api.rules.specs.specform import normal_service
+from api.rules.wording import composewords
+from api.rules.wording.logins import HIDDEN, origin_of, variable_name
 from api.types.base import fields_of
 from api.types.labels import BUILD_KEY, SCHEDULE
 from api.types.swarm import DIRECTORY, IMAGE_ID_LABEL, Mount, NodeSpec, PinnedImage, ServiceSpec, SwarmSpec

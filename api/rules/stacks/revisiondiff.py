@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from api.rules.specdiff import describe_file_differences, with_same_run
+from api.rules.specs.specdiff import describe_file_differences, with_same_run
 from api.types.base import Api
 from api.types.stacks import RevisionView
 from api.types.swarm import ServiceSpec

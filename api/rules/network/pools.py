@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ipaddress import IPv4Network
 
 from api.errors import InvalidArgument
-from api.rules.ipam import AddressPools
+from api.rules.network.ipam import AddressPools
 from api.types.objects import Wire
 
 POOLS, SUBNET_SIZE = ("10.0.0.0/8",), 24

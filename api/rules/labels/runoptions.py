@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from api.errors import InvalidArgument
-from api.rules import runchecks
-from api.rules.publishing import split_words
+from api.rules.labels import runchecks
+from api.rules.labels.publishing import split_words
 from api.types.container import DeviceMapping, DeviceRequest, HostConfig
 from api.types.swarm import ServiceSpec
 from base.text import parse_byte_size

@@ -7,7 +7,7 @@ import hashlib
 import msgspec
 from msgspec.structs import replace
 
-from api.rules.specform import normal_task, without_file_ids
+from api.rules.specs.specform import normal_task, without_file_ids
 from api.types.base import fields_of
 from api.types.swarm import ServiceSpec
 

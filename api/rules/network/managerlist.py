@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 from urllib.parse import urlsplit
 
-from api.rules.sshaddress import SshAddress, find_in_labels
+from api.rules.network.sshaddress import SshAddress, find_in_labels
 from api.types.access import ACCESS_PORT
 from api.types.base import Api
 from api.types.swarm_views import ManagerStatusView, NodeView

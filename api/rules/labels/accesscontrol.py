@@ -1,6 +1,6 @@
 """What a return to an earlier spec does to the access control of a service's routes. Pure.
 
-`api.rules.rollbacks` says which rollbacks keep the present protection.
+`api.rules.stacks.rollbacks` says which rollbacks keep the present protection.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules import httplabels, publishing, references
-from api.rules.httplabels import HttpLabels
-from api.rules.httppolicy import ALLOW, BASIC_AUTH, FORWARD_AUTH
-from api.rules.references import Reference
+from api.rules.labels import httplabels, publishing, references
+from api.rules.labels.httplabels import HttpLabels
+from api.rules.labels.httppolicy import ALLOW, BASIC_AUTH, FORWARD_AUTH
+from api.rules.labels.references import Reference
 from api.types.swarm import PortConfig, ServiceSpec
 
 

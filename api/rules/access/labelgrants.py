@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from api.rules.references import VERSION_OF
+from api.rules.labels.references import VERSION_OF
 from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 
 NAMESPACE: Final = "shoal."

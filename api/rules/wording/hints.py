@@ -10,8 +10,8 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from api.rules import publishing
-from api.rules.taskerrors import INSUFFICIENT_RESOURCES, OLD_VERSION_GIVES, WAITING_FOR_SERVICE
+from api.rules.labels import publishing
+from api.rules.wording.taskerrors import INSUFFICIENT_RESOURCES, OLD_VERSION_GIVES, WAITING_FOR_SERVICE
 from api.types.auth import LOGIN_REFUSED
 from api.types.labels import AFTER, BACKUP, DEPLOYED_BY, PORT_CHECK, REPLICATED, STACK_LABEL, STANDBY, VOLUMES
 from api.types.mountsharing import is_local_volume, written_directories

@@ -1,0 +1,1 @@
+"""What the certificate of a stack may do. Pure."""

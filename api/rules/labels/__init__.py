@@ -1,0 +1,1 @@
+"""Parses the `shoal.*` labels that clients, managers and workers all read. Pure."""

@@ -1,0 +1,1 @@
+"""Addresses, subnets, firewall rules and keys of networks. Pure."""

@@ -1,0 +1,1 @@
+"""Compares, expands and places the specs of services. Pure."""

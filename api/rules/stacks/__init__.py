@@ -1,0 +1,1 @@
+"""The revisions, rollbacks and stored values of stacks. Pure."""

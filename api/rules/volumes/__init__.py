@@ -1,0 +1,1 @@
+"""Names, owners and backup settings of volumes. Pure."""

@@ -1,0 +1,1 @@
+"""Texts for users, and what they may quote. Pure."""
