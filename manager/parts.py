@@ -41,7 +41,6 @@ from manager.cluster import clockwatch, joining, reservations
 from manager.cluster.castore import CaStore
 from manager.cluster.membership import Membership
 from manager.cluster.rootrotation import RootKeeper
-from manager.configrollout import ConfigRollout
 from manager.controlapi.control import Control
 from manager.controlapi.mutations import Mutations
 from manager.controlapi.secrets import DependencyMutations
@@ -70,6 +69,7 @@ from manager.stacks.values import mutations as value_mutations
 from manager.store.store import Store
 from manager.store.view import View
 from manager.tunnels import Tunnels
+from manager.updates.configrollout import ConfigRollout
 from manager.volumes.loop import VolumeController
 from manager.wireguard.loop import WireGuardLoop
 from raft.errors import NotLeader

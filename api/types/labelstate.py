@@ -10,7 +10,7 @@ from api.types.volumeidentity import EmptyStart
 
 
 class CanaryStatus(Record, frozen=True, kw_only=True):
-    """The state of `shoal.canary` (`manager.canary`)."""
+    """The state of `shoal.canary` (`manager.updates.canary`)."""
 
     promoted_spec: ServiceSpec | None = None
     """The last promoted spec, while the current one waits for its promotion. None: the current one is promoted."""

@@ -41,7 +41,7 @@ class Dependency(Record, frozen=True, kw_only=True):
     meta: Meta = Meta()
     spec: DependencySpec = DependencySpec()
     followed: bool = False
-    """This secret or config has replaced its older versions (`manager.configrollout`)."""
+    """This secret or config has replaced its older versions (`manager.updates.configrollout`)."""
 
 
 class Secret(Dependency, frozen=True, kw_only=True):

@@ -18,8 +18,8 @@ from api.types.assets import AssetImage
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service, Task, TaskState
 from api.types.stacks import StackLock, StackRevision
-from manager import canary
 from manager.store.view import View
+from manager.updates import canary
 
 IMAGES_MAX: Final = 12
 """More than the revisions to which a stack can return."""

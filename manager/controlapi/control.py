@@ -26,7 +26,6 @@ from api.types.tunnel import TunnelStream
 from api.types.wireguard import WireGuardChange, WireGuardStatus
 from ca.rotation import find_unrotated_nodes, signers_by_digest
 from manager import operations as ops
-from manager import revisions
 from manager.controlapi import secrets
 from manager.controlapi.counts import count_tasks
 from manager.controlapi.featurelevel import STOP_NEED, check_level
@@ -45,6 +44,7 @@ from manager.spec import runnable
 from manager.startup.serving import is_serving
 from manager.store.store import Store
 from manager.store.view import View
+from manager.updates import revisions
 from manager.wireguard.plans import status_of as wireguard_status_of
 
 
@@ -268,7 +268,7 @@ class Control:
         return Control(copy.store, copy, self._node_id, *parts)
 
     def describe_update_effect(self, before: Service, after: Service) -> str:
-        """As `manager.revisions.describe_update_effect`."""
+        """As `manager.updates.revisions.describe_update_effect`."""
         return revisions.describe_update_effect(self._store.view(), before, after)
 
     def has_listening_task(self, service: Service) -> bool:

@@ -11,8 +11,8 @@ from api.rules.labels.httplabels import hosts_of
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
-from manager.revisions import needed_specs
 from manager.store.view import View
+from manager.updates.revisions import needed_specs
 
 
 def claimed_hosts(view: View, service: Service) -> set[str]:

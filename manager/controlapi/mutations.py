@@ -18,7 +18,7 @@ from api.types.swarm import ServiceSpec
 from base.ids import swarm_id
 from ca.tokens import parse_token
 from manager import operations as ops
-from manager import revisions, suspension
+from manager import suspension
 from manager.autoscaler.decide import keep_replica_count
 from manager.controlapi import networks, ports, secrets, validate
 from manager.controlapi.capacity import check_capacity, check_size
@@ -37,6 +37,7 @@ from manager.startup.exemptions import record_exemption
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
+from manager.updates import revisions
 from manager.wireguard.plans import check_promotion
 
 T = TypeVar("T")

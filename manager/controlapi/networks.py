@@ -20,10 +20,10 @@ from api.types.objects import Attachment, Service, SwarmNetwork, Task
 from api.types.swarm import NODE_NETWORKS, NetworkAttachmentConfig, NetworkSpec, ServiceSpec
 from manager.controlapi.lookup import find_by_prefix
 from manager.controlapi.validate import PREDEFINED_NETWORKS, network_attachments_of
-from manager.revisions import needed_specs
 from manager.spec import networks6
 from manager.spec.driveroptions import chosen_vni
 from manager.store.view import View
+from manager.updates.revisions import needed_specs
 
 OVERLAY = "overlay"
 NAME_LENGTH_MAX = 255

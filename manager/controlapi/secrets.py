@@ -31,10 +31,10 @@ from manager.controlapi.lookup import find_by_prefix
 from manager.data.volumesets import backup_secret
 from manager.httpproxy.checks import is_retained
 from manager.labels.variables import secrets_of
-from manager.revisions import needed_specs
 from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
+from manager.updates.revisions import needed_specs
 
 NAME_LENGTH_MAX = 64
 LABEL_BYTES_MAX = 100_000

@@ -11,8 +11,8 @@ from api.rules.labels import secretenv
 from api.types.objects import Service
 from api.types.swarm import IMAGE_ID_LABEL, EndpointSpec, PinnedImage, ServiceSpec
 from manager.controlapi import validate
-from manager.revisions import newest_build
 from manager.spec.specequal import specs_equal
+from manager.updates.revisions import newest_build
 
 
 def with_pin(spec: ServiceSpec, pin: PinnedImage | None) -> ServiceSpec:

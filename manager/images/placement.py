@@ -12,10 +12,10 @@ from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import PinnedImage, TaskSpec
 from api.types.volumesets import VolumeSet
 from manager.assets.images import find_previous_image
-from manager.canary import specs_in_use
 from manager.data.membership import services_of
 from manager.stacks.history import kept_specs
 from manager.store.view import View
+from manager.updates.canary import specs_in_use
 
 COPIES: Final = 2
 """Of each pinned image, whether tasks run it or not, and of the images in `spares.py`."""

@@ -11,10 +11,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from api.rules.specs.constraints import meets_placement
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import TaskSpec
-from manager.canary import specs_in_use
 from manager.images.placement import COPIES
 from manager.startup.versions import is_from_compose
 from manager.store.view import View
+from manager.updates.canary import specs_in_use
 
 Declining = Mapping[str, Collection[str] | None]
 """By node ID, the references of which the node takes no spare copy now. None: it takes none at all."""

@@ -23,8 +23,8 @@ SELF: Final = "self"
 """The value of `shoal.dns`."""
 
 FOLLOW: Final = "shoal.follow"
-"""On a secret or config: services with an older version go over to this version (`manager.configrollout`). `true`, or
-the name of the replaced secret or config."""
+"""On a secret or config: services with an older version go over to this version (`manager.updates.configrollout`).
+`true`, or the name of the replaced secret or config."""
 
 
 STAY: Final = "stay"

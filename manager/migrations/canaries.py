@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from api.types.labelstate import CanaryStatus
 from api.types.objects import Service, Task, TaskState
-from manager.canary import add_promotion_token, has_template, initial_status
 from manager.labels.canary import PROMOTE, count_of
 from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal
+from manager.updates.canary import add_promotion_token, has_template, initial_status
 
 
 def migrate_service(service: Service, tasks: Sequence[Task]) -> Service:

@@ -8,8 +8,8 @@ import msgspec
 from msgspec.structs import replace
 
 from api.types.objects import Task, TaskState
-from manager import canary
 from manager.orchestrator.slots import Context, Slot, may_stay_on_node, takes_each
+from manager.updates import canary
 
 
 class Targets(msgspec.Struct, frozen=True):

@@ -19,7 +19,7 @@ from api.types.lease import is_exclusive
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
 from base.clock import NS
-from manager import canary, fencing, revisions
+from manager import fencing
 from manager.assets.images import record_images, record_rollback
 from manager.cron import runs
 from manager.data import homes, hostnames
@@ -51,6 +51,7 @@ from manager.startup.checks import awaits_first_port
 from manager.startup.serving import is_serving
 from manager.startup.versions import record_runs
 from manager.store.store import ACTIONS_MAX
+from manager.updates import canary, revisions
 
 DOWN_FOR_GOOD_NS: Final = 24 * 3600 * NS
 START_WAIT_POLL_NS: Final = NS

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 
 from api.types.objects import Service, Task, TaskState
 from api.types.swarm import ServiceMode
-from manager import canary
 from manager.data import homes
 from manager.labels import availability
 from manager.orchestrator.slots import Context, is_dirty, may_stay_on_node
 from manager.spec.specequal import specs_equal
 from manager.spec.updatestatus import is_under_way
+from manager.updates import canary
 
 
 class SteadySlots(msgspec.Struct, frozen=True):

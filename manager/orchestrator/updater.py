@@ -20,7 +20,6 @@ from api.types.readiness import PortCheck
 from api.types.stacks import TIMEOUT_S
 from api.types.swarm import UpdateConfig
 from base.clock import NS
-from manager import canary
 from manager.data.places import replicas_of
 from manager.labels.definitions import is_replicated
 from manager.orchestrator.canaries import Targets
@@ -39,6 +38,7 @@ from manager.spec import updatestatus
 from manager.startup.checks import awaits_first_port
 from manager.startup.serving import find_awaited_node, lacks_node
 from manager.startup.versions import is_from_compose
+from manager.updates import canary
 
 FIRST_PORT_NS: Final = TIMEOUT_S * NS
 """For an update that nobody watches, as after `--detach`."""

@@ -24,7 +24,6 @@ from api.types.servicestatus import (
     WaitReport,
 )
 from base.clock import NS
-from manager import canary
 from manager.autoscaler import decide as autoscaling
 from manager.controlapi.counts import count_tasks
 from manager.controlapi.pendingreasons import list_waiting_tasks
@@ -41,6 +40,7 @@ from manager.spec import updatestatus
 from manager.startup.serving import find_awaited_nodes, is_serving
 from manager.startup.versions import has_version_served
 from manager.store.view import View
+from manager.updates import canary
 
 
 def report(view: View, stored: Service, now: int) -> ServiceReport:

@@ -10,7 +10,6 @@ from api.types.objects import Node, Service, Task, TaskState
 from api.types.overview import NodeSummary, OverviewMessage, PortSummary, ServiceSummary, TaskSummary, UsageSummary
 from api.types.usage import NodeUsage
 from base.clock import NS
-from manager import canary
 from manager.controlapi.pendingreasons import list_waiting_tasks
 from manager.cron import runs
 from manager.cron import schedule as cron
@@ -20,6 +19,7 @@ from manager.orchestrator.progress import measure_progress
 from manager.spec.reservations import reservations_of
 from manager.store.memory import Change
 from manager.store.view import View
+from manager.updates import canary
 
 
 def summarize_changes(view: View, changes: Iterable[Change]) -> OverviewMessage:

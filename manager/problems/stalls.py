@@ -10,7 +10,6 @@ from api.rules.wording.hints import rollback_command
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.overview import Problem
 from base.clock import NS
-from manager import canary
 from manager.controlapi.pendingreasons import format_duration
 from manager.cron import runs
 from manager.cron import schedule as cron
@@ -20,6 +19,7 @@ from manager.problems.failures import slots_by_run
 from manager.spec import updatestatus
 from manager.spec.checks import service_problem
 from manager.store.view import View
+from manager.updates import canary
 
 RUN_NS: Final = 60 * NS
 """The least time that the run of the second period gets."""

@@ -16,7 +16,6 @@ from api.types.objects import Hold, Node, Service, Task, TaskState
 from base.taskhealth import isolate_errors
 from manager import fencing
 from manager.data import locations, volumesets
-from manager.pendingtasks import sync_with_service
 from manager.replication import seeds
 from manager.scheduler import restoring
 from manager.scheduler.decide import Decision, decide
@@ -33,6 +32,7 @@ from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
 from manager.throttle import STEP_TASKS, Throttle
+from manager.updates.pendingtasks import sync_with_service
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"

@@ -17,7 +17,6 @@ from api.types.swarm import ServiceMode, ServiceSpec
 from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
-from manager import canary
 from manager.autoscaler import decide as autoscaling
 from manager.cron import runs
 from manager.cron import schedule as cron
@@ -27,6 +26,7 @@ from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal
 from manager.store.tables import encode
 from manager.store.view import View
+from manager.updates import canary
 
 
 def lasting_services(view: View) -> list[Service]:

@@ -23,7 +23,6 @@ from api.types.stacks import StackRevision
 from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
-from manager import revisions
 from manager.labels.backuppolicy import has_backups
 from manager.labels.definitions import is_replicated
 from manager.migrations.store import Migrator
@@ -32,6 +31,7 @@ from manager.site.successors import Successors
 from manager.startup.versions import routed_digest_of
 from manager.store.tables import StoreObject
 from manager.store.view import View
+from manager.updates import revisions
 
 
 def check_empty(old: View, new: View) -> None:

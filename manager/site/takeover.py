@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.types.objects import Service, TaskState
-from manager import canary, revisions
 from manager.cron import runs
 from manager.store.store import Batch
+from manager.updates import canary, revisions
 
 
 def end_isolation(batch: Batch) -> bool:

@@ -14,12 +14,12 @@ from api.types.objects import Service, SwarmNetwork
 from api.types.stacks import ONE_OFF_LABEL, Result, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
 from base.clock import NS
-from manager import canary
 from manager.httpproxy.routes import find_taken_hosts
 from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal
 from manager.store.tables import encode
 from manager.store.view import View
+from manager.updates import canary
 
 KEPT: Final = 10
 REVISION_BYTES_MAX: Final = 600_000

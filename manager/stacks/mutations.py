@@ -16,7 +16,7 @@ from api.types.objects import Service
 from api.types.stacks import Result, StackLock, StackRevision
 from api.types.values import StackValues
 from base.clock import NS
-from manager import canary, isolation
+from manager import isolation
 from manager import operations as ops
 from manager.controlapi import validate
 from manager.cron import runs
@@ -30,6 +30,7 @@ from manager.stacks.values import uses as value_uses
 from manager.store.store import Batch, Store
 from manager.store.tables import encode
 from manager.store.transitions import Component
+from manager.updates import canary
 
 REMOVALS_MAX: Final = 200
 """In one transaction. The next deployments remove the rest."""

@@ -21,7 +21,6 @@ from api.types.labels import AFTER, STACK_LABEL
 from api.types.objects import Hold, Meta, Node, Service, Task, TaskState
 from api.types.waits import WaitCause
 from base.clock import NS
-from manager import canary
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.labels.dependson import Dependency, is_from_depends_on, parse_dependencies
@@ -29,6 +28,7 @@ from manager.spec import updatestatus
 from manager.startup.serving import find_awaited_nodes, find_outage_start, is_serving
 from manager.startup.versions import digest_of, has_runs, has_version_served, is_from_compose, is_recorded_as_started
 from manager.store.view import View
+from manager.updates import canary
 
 FIRST_MINUTE_NS: Final = 60 * NS
 

@@ -21,13 +21,13 @@ from api.types.objects import Service, Task, TaskState
 from api.types.readiness import ComparedPage, PageRequest, PortCheck, ResponseCheck
 from api.types.stacks import TIMEOUT_S
 from base.clock import NS
-from manager import canary
 from manager.httpproxy.routes import config_of, routed_services
 from manager.spec import updatestatus
 from manager.startup import exemptions, versions
 from manager.startup.order import waits_for
 from manager.startup.serving import is_serving
 from manager.store.view import View
+from manager.updates import canary
 
 AWAIT_OTHERS_NS: Final = TIMEOUT_S * NS
 """Another service's update may never end, and after `--detach` no client ends the wait."""

@@ -15,7 +15,6 @@ from api.types.stacks import StackRevision
 from api.types.swarm import Mount, ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS, DataLocation
 from api.types.volumesets import VolumeSet
-from manager import revisions
 from manager.data.locations import location_of
 from manager.data.membership import may_run, services_of
 from manager.labels.definitions import stays_with_data
@@ -23,6 +22,7 @@ from manager.labels.volumelabels import volume_names
 from manager.orchestrator.restart import runs_once
 from manager.spec.specequal import specs_equal
 from manager.store.view import View
+from manager.updates import revisions
 
 
 def follow_moved_set(view: View, source: str, volume_set: VolumeSet, now: int) -> Iterator[DataLocation | Service]:

@@ -14,7 +14,6 @@ from api.types.lease import EXCLUSIVE
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
 from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import OldCopyKind, VolumeSet
-from manager import canary
 from manager.data.locations import removal_hint
 from manager.data.membership import may_run, select_users, services_of
 from manager.data.places import describe_place
@@ -24,6 +23,7 @@ from manager.labels.definitions import MOVE, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.scheduler.decide import rank_nodes
 from manager.store.view import View
+from manager.updates import canary
 from manager.volumes import locations
 
 

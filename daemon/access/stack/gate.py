@@ -26,7 +26,6 @@ from api.types.volumeviews import SwarmVolume
 from daemon.access.stack.call import Call
 from daemon.access.stack.images import ScopedImages
 from daemon.access.stack.routes import RULES
-from manager import canary
 from manager import operations as ops
 from manager.access.stack.commands import list_volume_mounts
 from manager.access.stack.fields import needs_of
@@ -38,6 +37,7 @@ from manager.controlapi.lookup import find_service
 from manager.forward import use_scoper
 from manager.images.pins import with_pin
 from manager.manager import Manager
+from manager.updates import canary
 from worker.distribution.local import parse_name
 from worker.engine.builder.cache import build_key
 from worker.engine.images.model import Index

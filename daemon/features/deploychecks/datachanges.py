@@ -36,7 +36,7 @@ class SwarmDataChanges:
 
     async def list_changing_tasks(self, service: Service) -> list[str]:
         """Only tasks of the present version count. A node that does not respond has none. Raises Unavailable."""
-        from manager.canary import has_template  # late: a host without a swarm does not load the manager
+        from manager.updates.canary import has_template  # late: a host without a swarm does not load the manager
 
         nodes = self._service.require_nodes()
         by_node: dict[str, list[str]] = {}

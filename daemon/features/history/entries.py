@@ -19,13 +19,13 @@ from api.types.overview import FAULT, WARNING
 from api.types.swarm import ServiceSpec
 from base.clock import NS
 from daemon.features.history import features
-from manager import canary
 from manager.cron import schedule as cron
 from manager.events import KINDS, attributes_of
 from manager.orchestrator.restart import was_lost_with_node
 from manager.spec import updatestatus
 from manager.store.memory import Change
 from manager.store.view import View
+from manager.updates import canary
 
 TEXT_MAX: Final = 1000
 _FAILED: Final = (TaskState.FAILED, TaskState.REJECTED, TaskState.ORPHANED)

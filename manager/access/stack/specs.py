@@ -19,8 +19,8 @@ from manager.access.stack import references, sizes
 from manager.access.stack.fields import needs_of
 from manager.access.stack.ownership import ImageUse, Ownership, image_of, stack_of
 from manager.controlapi import networks, secrets, validate
-from manager.revisions import needed_specs
 from manager.spec.specequal import specs_equal
+from manager.updates.revisions import needed_specs
 
 _NO_PRIVILEGES: Final = (
     "port:",

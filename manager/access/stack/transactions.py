@@ -13,7 +13,6 @@ from api.types.stacks import StackLock, StackRevision
 from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from base import decoding
-from manager import canary
 from manager import operations as ops
 from manager.access.stack import sizes, specs
 from manager.access.stack.fields import needs_of
@@ -23,6 +22,7 @@ from manager.controlapi.lookup import find_service
 from manager.spec import protection
 from manager.store.store import Batch, Store, check_transactions
 from manager.store.tables import TABLES
+from manager.updates import canary
 
 
 def with_scoped(store: Store, handlers: ops.Handlers) -> ops.Handlers:

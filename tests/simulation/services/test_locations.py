@@ -26,9 +26,9 @@ from cli.swarm import volumetext
 from daemon.features.volumes import listing
 from daemon.features.volumes.api import VolumeApi
 from manager import operations as ops
-from manager.configrollout import ConfigRollout
 from manager.data import locationrecords
 from manager.migrations.store import migrate
+from manager.updates.configrollout import ConfigRollout
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, STACK, with_constraint, with_replicas

@@ -9,12 +9,12 @@ from api.types.objects import Service
 from api.types.secret import Config, DependencySpec
 from api.types.swarm import ConfigReference, ContainerSpec, FileTarget, ServiceSpec, TaskSpec
 from base.supervise import TaskOwner
-from manager.configrollout import ConfigRollout
 from manager.labels.definitions import FOLLOW
 from manager.labels.follow import find_warnings, strip_version
 from manager.problems.ignoredlabels import label_problems
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from manager.updates.configrollout import ConfigRollout
 from tests.support.manager_store import new_store
 
 

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from api.types.objects import TaskState
-from manager.pendingtasks import sync_with_service
+from manager.updates.pendingtasks import sync_with_service
 from tests.unit.manager import make
 
 

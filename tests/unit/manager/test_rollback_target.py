@@ -11,7 +11,7 @@ from api.types.labels import DEPLOYED_BY
 from api.types.objects import UpdateStatus
 from api.types.secret import DependencySpec, Secret
 from api.types.swarm import ServiceSpec
-from manager import revisions
+from manager.updates import revisions
 from tests.support import manager_networks as nets
 from tests.support.users import BCRYPT
 from tests.unit.manager import make

@@ -15,10 +15,10 @@ from api.types.objects import Service, Task
 from api.types.stacks import StackLock, StackRevision
 from api.types.swarm import PinnedImage, UpdateConfig
 from base.clock import NS
-from manager import revisions
 from manager.assets.images import IMAGES_MAX
 from manager.images import placement
 from manager.labels.validate import check_labels
+from manager.updates import revisions
 from tests.support.controlapi import spec
 from tests.support.manager_store import new_store
 from tests.support.orchestrator import S, plan

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from api.types.objects import NetworkAttachment, SwarmNetwork
 from api.types.swarm import EndpointSpec, NetworkSpec, PortConfig
-from manager import revisions
 from manager.labels import validate
+from manager.updates import revisions
 from tests.support.controlapi import api
 from tests.unit.manager import make
 

@@ -18,12 +18,12 @@ from api.types.labels import BACKUP_SECRET
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, Kind, Secret
 from api.types.swarm import ServiceSpec
-from manager import revisions
 from manager.data.volumesets import backup_secret
 from manager.labels import follow
 from manager.labels.definitions import FOLLOW
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from manager.updates import revisions
 
 log = logging.getLogger(__name__)
 

@@ -18,7 +18,6 @@ from api.types.labels import BUILD_KEY
 from api.types.lease import is_exclusive
 from api.types.objects import Node, Service, Task, TaskState, UpdateStatus
 from api.types.swarm import PinnedImage, Placement, ServiceSpec
-from manager import canary
 from manager.assets.images import is_rolled_back_by_client, record_rollback
 from manager.cron import runs
 from manager.cron import schedule as cron
@@ -31,6 +30,7 @@ from manager.spec import protection, updatestatus
 from manager.spec.specequal import specs_equal
 from manager.startup.versions import is_from_compose
 from manager.store.view import View
+from manager.updates import canary
 
 
 def prepare_new_service(view: View, service: Service, now: int) -> Service:

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from api.rules.labels import httplabels, runoptions
 from api.types.objects import Service, Task
-from manager import canary
 from manager.data import homes
 from manager.spec.logins import earlier_login_for, login_for
+from manager.updates import canary
 
 
 def sync_with_service(task: Task, service: Service) -> Task:
