@@ -66,7 +66,9 @@ def _build_parser() -> Parser:
     add.add_argument("--reader", action="store_true", help="read-only, without secret values (default: administrator)")
     add.add_argument("--stack", action="append", help="only deploy this stack, or those that match 'shop-pr-*'")
     add.add_argument("--allow", action="append", default=[], metavar="GRANT", help="with --stack: a further grant")
-    add.add_argument("-y", "--yes", action="store_true", help="grant what the running stack needs without asking")
+    add.add_argument(
+        "-y", "--yes", action="store_true", help="grant what the running stack needs, without confirmation"
+    )
     add.set_defaults(dry_run=False)
     add.add_argument("--address", metavar="HOST", help="of a manager, for the client (default: this manager's)")
     add.add_argument("--days", type=int, default=DAYS, help=f"how long it is valid (default {DAYS})")

@@ -142,7 +142,7 @@ class Observer(logging.Handler):
             if route is not None and not (route.policy and route.policy.controls_access):
                 for task in service.tasks:
                     text = f"{host.name} serves /admin of {with_admin.get(task.name)} without a password"
-                    self.require(not (task.serving and task.name in with_admin), "protection holds", text)
+                    self.require(not (task.serving and task.name in with_admin), "access rules hold", text)
 
 
 def route_for(service, path):

@@ -21,7 +21,7 @@ FOUND_IN_0_3_1 = {
     "no side effects": "--seed 6 --steps docker_scale:797974269",
     "old until new": "--seed 24 --steps full_disk:23",
     "spread": "--seed 28 --steps docker_scale:679580400 new_build:490292265",
-    "protection holds": "--seed 14 --steps toggle_admin_page:250759716",
+    "access rules hold": "--seed 14 --steps toggle_admin_page:250759716",
     "convergence": "--seed 6 --steps clock_step:10",
     "outages are sent": "--seed 23 --steps toggle_hanging_job:555146385",
 }
