@@ -127,6 +127,11 @@ def make_parser() -> argparse.ArgumentParser:
     sites = commands.add_parser("sites", help="a manager's CPU with 5 and 100 small stacks: idle, polls, eight updates")
     sites.add_argument("--stacks", type=positive, default=100, help="the larger size (default 100)")
     sites.add_argument("--idle", type=positive, default=30, help="seconds of measuring idle CPU (default 30)")
+    daily = commands.add_parser(
+        "commands", help="deploy, stop, start, backup and others, with a stack and ten times it"
+    )
+    daily.add_argument("--apps", type=positive, default=2, help="of three services each, at first (default 2)")
+    daily.add_argument("--turns", type=positive, default=3, help="of each size (default 3)")
     peers = commands.add_parser("peers", help="beside Docker Swarm, Kubernetes and Nomad: starts, updates, memory, CPU")
     systems = ["shoal", "swarm", "kubernetes", "nomad"]
     peers.add_argument("--systems", nargs="+", choices=systems, default=systems)
