@@ -18,8 +18,11 @@ _CONTROL: Final = re.compile(
 
 def visible_text(line: str) -> str:
     """The line without escape sequences and control characters: what a reader sees, and so what a search matches.
+    A space separates the parts that carriage returns overwrite in a terminal, so that a search finds each of them.
     The web UI's `logtext.js` has the same rule."""
-    return line if line.isprintable() else _CONTROL.sub("", line)
+    if line.isprintable():
+        return line
+    return " ".join(filter(None, (_CONTROL.sub("", part) for part in line.split("\r"))))
 
 
 def details_of(attributes: Mapping[str, str]) -> bytes:

@@ -7,7 +7,12 @@ const STAMP = /^(\d{4}-\d\d-\d\dT[\d:.]+Z) ?/;
 const LINE_CHARACTERS_MAX = 256 * 1024;
 
 /** What is shown and searched. The nodes have the same rule in `api/wire/loglines.py`. */
-export const visibleText = (text) => text.replace(CONTROL, "");
+export const visibleText = (text) =>
+  text
+    .split("\r")
+    .map((part) => part.replace(CONTROL, ""))
+    .filter(Boolean)
+    .join(" ");
 
 export const matches = (text, words) => text.toLowerCase().includes(words.toLowerCase());
 
