@@ -141,6 +141,8 @@ class UiBackend:
             raise NotFound("page not found")
         if isinstance(what, wire.ReadStack):
             await _reply_with(line, partial(stacks.read_file, name))
+        elif isinstance(what, wire.ReadRevision) and what.number == "rejected":
+            await _reply_with(line, partial(stacks.list_rejections, name))
         elif isinstance(what, wire.ReadRevision):
             await _reply_with(line, partial(stacks.changes, name, what.number))
         elif isinstance(what, wire.RollBack):

@@ -33,6 +33,7 @@ from api.types.swarm_views import ServiceView
 from api.types.volumelocations import LOCATION_LABEL
 from base.offload import Pool
 from daemon.ui import handchanges, stackfiles
+from daemon.ui.advice import adapt_to_pasted_file
 
 COMMANDS_MAX = 8
 """Plans, deployments, rollbacks and removals that run at the same time."""
@@ -131,6 +132,9 @@ class Stacks:
         not_deployed = revision.failure.not_deployed if revision.failure is not None else []
         return [change for change in changes if change.service not in not_deployed]
 
+    async def list_rejections(self, name: str) -> list[handchanges.Rejection]:
+        return handchanges.list_rejections(await self._fetch_history(name, specs=True))
+
     async def plan(self, name: str, wanted: StackFile) -> Plan:
         """Raises as `deploy`."""
         stackfiles.check_storable(name, wanted.file)
@@ -138,7 +142,10 @@ class Stacks:
             changes = await self._run_in_thread(partial(self._plan_deployment, name, wanted.file))
             shown = [_fallback_warning(fallback), *(changes or ["nothing would change"])]
             return Plan(lines=shown, digest=confirmedplan.digest_plan(changes))
-        return await self._dry_run([*DEPLOY, name], wanted.file)
+        try:
+            return await self._dry_run([*DEPLOY, name], wanted.file)
+        except InvalidArgument as error:
+            raise InvalidArgument(adapt_to_pasted_file(error.message)) from error
 
     async def _dry_run(self, words: Sequence[str], text: str = "") -> Plan:
         *shown, digest = await self._run_shoal([*words, "--dry-run"], text, plan="")

@@ -54,7 +54,8 @@ class ChangeStack(msgspec.Struct, tag="ChangeStack"):
 
 
 class ReadRevision(msgspec.Struct, tag="ReadRevision"):
-    """What a deployment of a stack has changed. The `number` `present` stands for the changes by hand since."""
+    """What a deployment of a stack has changed. The `number` `present` stands for the changes by hand since, and
+    `rejected` for the last deployments whose services were rolled back."""
 
     name: str
     number: str

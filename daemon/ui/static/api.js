@@ -95,6 +95,9 @@ export const stackFile = async (name) => (await answered(`/stacks/${encodeURICom
 export const revisionChanges = async (name, number) =>
   (await answered(`/stacks/${encodeURIComponent(name)}/revisions/${number}`)).json();
 
+export const rejectedRevisions = async (name, signal) =>
+  (await answered(`/stacks/${encodeURIComponent(name)}/revisions/rejected`, { signal })).json();
+
 export const drainPlan = async (id) => (await answered(`/nodes/${id}/drain-plan`)).json();
 
 export async function changeStack(name, verb, body = {}) {

@@ -1,6 +1,6 @@
 // What a stack runs now: its commit, who deployed it, and the names of its stored values.
 
-import { get } from "./api.js";
+import { get, rejectedRevisions } from "./api.js";
 import { el, facts, fill, section } from "./dom.js";
 import { polled } from "./polling.js";
 import { shortName, stackLink } from "./stackstate.js";
@@ -19,8 +19,11 @@ function namesByFile(values) {
   return [...files].sort(([one], [other]) => one.localeCompare(other));
 }
 
-/** The same revision as a plan compares its commit with. */
-function revisionFacts(stack, revisions) {
+/** A revision whose services have all been rolled back since is not live, although it has succeeded. */
+function revisionFacts(stack, all, rejections) {
+  const revisions = all.filter(
+    ({ Number: number }) => !rejections.some((each) => each.IsWhole && each.Revision === number),
+  );
   const live = revisions.findLast((revision) => DEPLOYED.includes(revision.Result));
   if (!live) return [["Commit", "no deployment has succeeded with shoal deploy"]];
   const link = (revision) => el("a", { href: stackLink(stack, "deployments") }, `revision ${revision.Number}`);
@@ -43,6 +46,14 @@ function revisionFacts(stack, revisions) {
         : null,
     ],
     [
+      "Rolled back",
+      rejections.length
+        ? rejections.map(({ Revision: number, Services: names }) =>
+            el("div", null, `${names.map((name) => shortName(stack, name)).join(", ")} of revision ${number}`),
+          )
+        : null,
+    ],
+    [
       "Services may differ since",
       later && [link(later), ` (${later.Result === "found" ? "changed by other commands" : later.Result})`],
     ],
@@ -51,11 +62,13 @@ function revisionFacts(stack, revisions) {
 
 export function stackLive({ reader }, stack) {
   const [list, errors] = [el("div", null, el("p.quiet", null, "Not known yet.")), el("div")];
-  let [history, files] = [null, []];
-  // This route has no values, so none reaches the browser. Readers may not use it.
+  let [history, files, rejections] = [null, [], []];
   const poll = polled(errors, REFRESH_MS, async (signal) => {
-    if (reader || !history?.HasValues) return;
-    files = namesByFile((await get(`swarm/stacks/${encodeURIComponent(stack)}/value-names`, {}, signal)).Values);
+    if (!history) return;
+    rejections = history.Revisions.length > 1 ? await rejectedRevisions(stack, signal) : [];
+    // This route has no values, so none reaches the browser. Readers may not use it.
+    if (!reader && history.HasValues)
+      files = namesByFile((await get(`swarm/stacks/${encodeURIComponent(stack)}/value-names`, {}, signal)).Values);
     fill(errors);
     draw();
   });
@@ -68,17 +81,15 @@ export function stackLive({ reader }, stack) {
     );
   }
 
-  const draw = () => fill(list, facts([...revisionFacts(stack, history.Revisions), ["Stored values", storedValues()]]));
+  const draw = () =>
+    fill(list, facts([...revisionFacts(stack, history.Revisions, rejections), ["Stored values", storedValues()]]));
 
   return {
     element: section("Live", list, errors),
     showHistory(now) {
-      const isNew = now.HasValues !== history?.HasValues;
+      const isNew = JSON.stringify(now) !== JSON.stringify(history);
       history = now;
-      draw();
-      if (!isNew) return;
-      fill(errors);
-      poll.now();
+      if (isNew) poll.now();
     },
     close: poll.close,
   };

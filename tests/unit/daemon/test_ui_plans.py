@@ -13,7 +13,7 @@ from api.types.servicestatus import PlannedResult
 from api.types.stacks import StackHistory
 from base import decoding
 from daemon.ui.drain import describe_effect
-from daemon.ui.handchanges import choose_target, list_hand_changes
+from daemon.ui.handchanges import choose_target, list_hand_changes, list_rejections
 
 
 @pytest.mark.parametrize(
@@ -84,15 +84,55 @@ TARGETS = {
     "after a failure": ([*RELEASES, revision(spec("3"), "failed")], spec("4"), 0),
     "reverted": ([*RELEASES, revision(spec("3"), "reverted")], spec("2"), 0),
     "after a reversion": ([*RELEASES, revision(spec("3"), "reverted")], spec("4"), 2),
+    "rolled back by the swarm": ([*RELEASES, revision(spec("3"), "submitted")], spec("2"), 0),
+    "rolled back by docker": (RELEASES, spec("1"), 0),
+    "rolled back and scaled": (RELEASES, spec("1", 3), 0),
+    "rolled back to a change by hand": ([revision(spec("1"), "found"), revision(spec("2"))], spec("1"), 0),
+    "undone change made again": (
+        [*RELEASES, revision(spec("3"), "found"), revision(spec("2"), RollbackTo=2)],
+        spec("3"),
+        4,
+    ),
     "no history": ([], spec("1"), 0),
 }
 
 
+def history_of(revisions, *present, promoted=()):
+    recorded = [{"Number": number, "Changed": ["web"]} | each for number, each in enumerate(revisions, 1)]
+    fields = {"Revisions": recorded, "Present": present, "Promoted": promoted}
+    return decoding.from_json(msgspec.json.encode(fields), StackHistory)
+
+
 @pytest.mark.parametrize(("revisions", "present", "target"), TARGETS.values(), ids=TARGETS)
 def test_a_change_by_hand_is_told_from_a_deployment(revisions, present, target):
-    recorded = [each | {"Number": number} for number, each in enumerate(revisions, 1)]
-    history = decoding.from_json(msgspec.json.encode({"Revisions": recorded, "Present": [present]}), StackHistory)
+    history = history_of(revisions, present)
     assert (bool(list_hand_changes(history)), choose_target(history)) == (bool(target), target)
+
+
+@pytest.mark.parametrize("unpromoted", [[], ["web"]])
+def test_a_change_to_another_service_does_not_bring_a_rejected_version_back(unpromoted):
+    db = spec("1") | {"Name": "db"}
+    releases = [
+        revision(None, Services=[spec("1"), db]),
+        revision(None, Services=[spec("2"), db], Unpromoted=unpromoted),
+    ]
+    assert choose_target(history_of(releases, spec("1"), spec("9") | {"Name": "db"})) == 0
+
+
+CANARY = revision(spec("3"), Unpromoted=["web"])
+REJECTIONS = {
+    "as deployed": (history_of(RELEASES, spec("2")), []),
+    "changed by hand": (history_of(RELEASES, spec("3")), []),
+    "rolled back": (history_of(RELEASES, spec("1")), [(2, True)]),
+    "in part": (history_of([*RELEASES, revision(spec("3"), Changed=["db", "web"])], spec("2")), [(3, False)]),
+    "waiting canary": (history_of([*RELEASES, CANARY], spec("3"), promoted=[spec("2")]), []),
+    "two canaries": (history_of([*RELEASES, CANARY, CANARY], spec("2")), [(4, True), (3, True)]),
+}
+
+
+@pytest.mark.parametrize(("history", "expected"), REJECTIONS.values(), ids=REJECTIONS)
+def test_a_revision_whose_services_were_rolled_back_is_rejected(history, expected):
+    assert [(each.revision, each.is_whole) for each in list_rejections(history)] == expected
 
 
 def test_a_plan_does_not_depend_on_the_order_of_the_docker_cli():
