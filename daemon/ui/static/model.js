@@ -333,7 +333,7 @@ export class Model {
       const update = updateOf(service);
       if (!update && !short) continue;
       const text = `${service.Name}: ${update ? update.words : words}`;
-      found.push({ tone: "busy", text, why: update ? "" : reason, id: service.ID, href: `#/service/${service.ID}` });
+      found.push({ tone: "busy", text, why: reason, id: service.ID, href: `#/service/${service.ID}` });
     }
     return found;
   }

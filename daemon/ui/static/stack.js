@@ -24,6 +24,20 @@ const UNFINISHED = { failed: "failed", interrupted: "was interrupted", reverted:
 
 const path = () => el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Stack");
 
+/** What a deployment waits for. It holds the stack's lock, so only a service's own rollback can end the wait. */
+function deploymentNote(model, services, { Holder }) {
+  const waits = services.map((service) => {
+    const { reason } = model.standing(service);
+    const wayOut = service.UpdateState === "updating" && [
+      " To give up this update, run ",
+      el("code", null, `docker service rollback ${service.Name}`),
+      ".",
+    ];
+    return reason && el("p", null, `${service.Name}: ${reason}.`, wayOut);
+  });
+  return el("div.note.busy", null, `${Holder} is deploying this stack.`, waits.filter(Boolean));
+}
+
 export function stack(context, given = "", tab = "", detail = "") {
   if (given) return existing(context, given, Object.hasOwn(TABS, tab) ? tab : "", detail);
   const form = editor(context, "");
@@ -63,7 +77,7 @@ function existing(context, name, tab, detail) {
     const { services, troubles, tone, words, size } = stackState(model, name, history.Revisions.at(-1));
     fill(verdict, el(`p.verdict.${tone}`, null, el("b", null, words), " ", el("span", null, size)));
     stops.show(services);
-    fill(notes, history.Lock && el("p.note.busy", null, `${history.Lock.Holder} is deploying this stack.`));
+    fill(notes, history.Lock && deploymentNote(model, services, history.Lock));
     const last = history.Revisions.at(-1);
     const isSuspect = last && troubles.some((trouble) => trouble.revision === last.Number);
     failed.hidden = Boolean(history.Lock) || !(UNFINISHED[last?.Result] || isSuspect);

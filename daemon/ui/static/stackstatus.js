@@ -200,8 +200,20 @@ export function stackStatus(context, stack) {
     );
   }
 
+  let serving = null;
+  /** The state of a route is polled. It must not contradict the counts, which come at once. */
+  function update() {
+    const before = serving;
+    serving = servicesOf(model, stack)
+      .filter((service) => service.Urls.length)
+      .map((service) => [service.Stopped, model.standing(service).counts.running > 0])
+      .join();
+    if (before !== null && serving !== before) poll.now();
+    draw();
+  }
+
   return {
-    update: draw,
+    update,
     showHistory: live.showHistory,
     close: () => closeAll(poll, live, data, usage),
     element: el(

@@ -16,8 +16,11 @@ function stop(stack) {
   });
 }
 
-const start = (stack) =>
-  carryOut(stack, ["Starting…", "Started.", "The start did not succeed."], () => changeStack(stack, "start"));
+function start(stack) {
+  // No dialog takes the focus from the button, which is disabled and then hidden.
+  document.getElementById("content").focus({ preventScroll: true });
+  return carryOut(stack, ["Starting…", "Started.", "The start did not succeed."], () => changeStack(stack, "start"));
+}
 
 export function stopButtons(stack) {
   const stopping = el(

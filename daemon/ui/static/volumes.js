@@ -34,6 +34,26 @@ function slotOf(text) {
   return { name, number: Number(number) };
 }
 
+export function restoreCommand(slot, snapshot) {
+  const { name, number } = slotOf(slot);
+  return `shoal volume restore ${name} --slot ${number} --snapshot ${snapshot} --replace`;
+}
+
+/** The data of a service that was removed, or no longer mounts it. Only a repository knows its snapshots. */
+const isLeftOver = ({ Slots, NamedBy, Owners }) => !Slots.length && !NamedBy?.length && Owners?.length > 0;
+
+function leftOverNote({ Name, Node, Owners }) {
+  return el(
+    "p.quiet",
+    null,
+    `No service uses ${Name} on ${Node}. If it had backups, its snapshots stay: `,
+    el("code", null, `shoal volume backups ${slotOf(Owners[0]).name}`),
+    " lists them, with --repository if the service had its own. To delete the volume, run ",
+    el("code", null, `shoal volume rm ${Name} --node ${Node}`),
+    ".",
+  );
+}
+
 /** Whether the stack has created the volume, or one of its services uses it. */
 export function isOfStack(model, volume, stack) {
   const users = new Set([...volume.Slots.map((slot) => slotOf(slot).name), ...(volume.NamedBy ?? [])]);
@@ -89,7 +109,7 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
       el("h3", null, `Snapshots of ${slot}`),
       table(
         "Snapshots",
-        ["Snapshot", "Time", "Volumes", "Size", "Owner", "Warning"],
+        ["Snapshot", "Time", "Volumes", "Size", "Owner", "Warning", "Command to restore"],
         found
           .toSorted((one, other) => seconds(other.Time) - seconds(one.Time))
           .map((each) => [
@@ -99,11 +119,12 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
             each.Size < 0 ? "" : bytes(each.Size),
             each.Owner,
             each.Warning,
+            el("code", null, restoreCommand(slot, each.ID.slice(0, 8))),
           ]),
         { empty: "No snapshots." },
       ),
       found.length > 0 &&
-        el("p.quiet", null, "To restore one, see ", el("code", null, "shoal volume restore --help"), "."),
+        el("p.quiet", null, "The command shows its plan and asks. It sets the present volumes aside."),
     );
     snapshots.scrollIntoView({ block: "nearest" });
   }
@@ -174,7 +195,7 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
           el("a", { href: `#/node/${each.NodeID}` }, each.Node),
           sizes.has(key(each)) ? bytes(sizes.get(key(each))) : "not measured",
           each.Slots.flatMap((slot, at) => [at > 0 && ", ", user(slot)]),
-          each.Backup ? when(each.Backup.Time) : each.Slots.length ? "no backups" : "",
+          each.Backup ? when(each.Backup.Time) : each.Slots.length ? "no backups" : isLeftOver(each) ? "see below" : "",
           each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",
           status(each)
             ? el(each.Backup?.Error || each.Standby?.Error ? "span.problem" : "span", null, status(each))
@@ -183,6 +204,7 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
         ]),
         { empty: "No volumes." },
       ),
+      Volumes.filter(isLeftOver).map(leftOverNote),
       ...Warnings.map((text) => el("p.quiet", null, text)),
     );
   });

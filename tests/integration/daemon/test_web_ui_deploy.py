@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 
 import pytest
 
+from api.client.aio import AsyncClient
+from api.errors import InvalidArgument
+from daemon.ui.stacks import StackFile, Stacks
 from lab.paths import TOOLS
-from tests.support.deploy import docker_with_compose
+from tests.support.deploy import Project, docker_with_compose
 from tests.support.web_ui import HARM, create_service, open_web_ui, swarm_of_one
 
 pytestmark = pytest.mark.root
@@ -53,6 +57,14 @@ def change_service(api, name, *, replicas=1, restarts=0, image=""):
     if image:
         spec["TaskTemplate"]["ContainerSpec"]["Image"] = image
     api.ok("POST", f"/services/{name}/update", spec, version=service["Version"]["Index"])
+
+
+def roll_back_service(api, name):
+    """As `docker service rollback` does."""
+    service = api.ok("GET", f"/services/{name}")
+    api.ok(
+        "POST", f"/services/{name}/update", service["Spec"], version=service["Version"]["Index"], rollback="previous"
+    )
 
 
 async def paste(tab, stack, text):
@@ -242,6 +254,110 @@ async def test_a_stack_is_stopped_and_started_with_the_keyboard(api):
         await tab.until_text("2 stopped")
         await tab.tab_to("Start")
         await tab.press("Enter")
+        assert await tab.run("document.activeElement.id") == "content"
         await tab.until_in(".outcome", "Started.")
         await tab.until_in(".verdict.good", "2 of 2 tasks running")
         assert count_containers() == 2
+
+
+@pytest.mark.usefixtures("compose")
+@pytest.mark.parametrize("is_canary", [True, False])
+async def test_a_rejected_version_is_neither_live_nor_offered(api, is_canary):
+    stack = "canary" if is_canary else "undone"
+    deploy = {"replicas": 2, "update_config": {"monitor": "1s"}, "labels": {"shoal.canary": "1"} if is_canary else {}}
+    async with open_web_ui(api) as tab:
+        await deploy_new(tab, stack, file_of(["web"], 2, deploy=deploy))
+        await tab.click(".tabs a", "Settings")
+        await tab.click(".outcome button", "Dismiss")
+        await deploy_again(tab, file_of(["web"], 3, deploy=deploy))
+        await tab.click(".outcome button", "Dismiss")
+        if is_canary:
+            await tab.go(f"service/{api.ok('GET', f'/services/{stack}_web')['ID']}")
+            await tab.until_text("canary waiting for promotion")
+            await tab.click("button:enabled", "Roll back")
+            await tab.click("dialog button", "Roll back")
+            await tab.until("!document.body.innerText.includes('canary waiting')")
+        else:
+            roll_back_service(api, f"{stack}_web")
+        await tab.go(f"stack/{stack}")
+        await tab.until_in("section[aria-label=Live]", "web of revision 2")
+        assert await tab.run("document.querySelector('section[aria-label=Live] a').innerText") == "revision 1"
+        await tab.until_in("section[aria-label=Services]", "rolled back")
+        await tab.click(".tabs a", "Deployments")
+        await tab.click("section[aria-label=Deployments] button", "Roll back")
+        await tab.until_in(".outcome", "Nothing would change.")
+    assert container_of(api, f"{stack}_web")["Env"] == ["RELEASE=2"]
+    api.ok("DELETE", f"/services/{stack}_web")
+
+
+@pytest.mark.usefixtures("compose")
+async def test_a_detached_deployment_that_the_swarm_has_rolled_back_is_not_offered(api, tmp_path):
+    project = Project(api, tmp_path)
+    project.write({"compose.yaml": file_of(["web"])})
+    project.deploy("alone")
+    project.write({"compose.yaml": file_of(["web"], 2, command=["false"])})
+    project.deploy("alone", "--detach")
+    async with open_web_ui(api) as tab:
+        await tab.go("stack/alone")
+        await tab.until_in("section[aria-label=Services]", "rolled back")
+        await tab.until_in("section[aria-label=Live]", "web of revision 2")
+        await tab.click(".tabs a", "Deployments")
+        await tab.click("section[aria-label=Deployments] button", "Roll back")
+        await tab.until_in(".outcome", "Nothing would change.")
+    api.ok("DELETE", "/services/alone_web")
+
+
+@pytest.mark.usefixtures("compose")
+async def test_a_waiting_deployment_shows_its_reason_and_a_way_out(api):
+    never_healthy = {"test": ["CMD", "false"], "interval": "1s", "start_period": "9m"}
+    async with open_web_ui(api) as tab:
+        await deploy_new(tab, "wait", file_of(["web"]))
+        await tab.click(".tabs a", "Settings")
+        await tab.until(TEXT)
+        await tab.fill("textarea", file_of(["web"], 2, healthcheck=never_healthy))
+        await tab.click("button", "Deploy")
+        await tab.click("dialog button", "Deploy")
+        await tab.until_in("div.note.busy", "To give up this update, run docker service rollback wait_web")
+        await tab.until_in("div.note.busy", "health")
+        await tab.click(".tabs a", "Overview")
+        await tab.until_in("section[aria-label=Problems]", "health")
+        roll_back_service(api, "wait_web")
+        await tab.until_in(".outcome", "The deployment did not succeed")
+    assert container_of(api, "wait_web")["Env"] == ["RELEASE=1"]
+    api.ok("DELETE", "/services/wait_web")
+
+
+@pytest.mark.usefixtures("compose")
+@pytest.mark.parametrize(
+    ("settings", "advice"),
+    [
+        ({"image": "busybox:${VER}"}, "Write each value into the file"),
+        ({"environment": {"V": "${VER}"}}, "Write each value into the file"),
+        ({"environment": {"V": "${VER:?}"}}, "Write each value into the file"),
+        ({"env_file": ".env"}, "Write the variables under environment"),
+    ],
+)
+async def test_a_file_without_its_variables_gets_advice_for_the_page(api, settings, advice):
+    async with contextlib.AsyncExitStack() as cleanup:
+        client = AsyncClient(str(api.path))
+        cleanup.push_async_callback(client.close)
+        stacks = Stacks(str(api.path), client)
+        cleanup.push_async_callback(stacks.close)
+        with pytest.raises(InvalidArgument, match=f"{advice}.*run shoal deploy") as refusal:
+            await stacks.plan("unset", StackFile(file=file_of(["web"], **settings)))
+    assert not [word for word in ("--env-file", "--allow-unset", "stat ") if word in refusal.value.message]
+
+
+@pytest.mark.usefixtures("compose")
+async def test_the_volume_of_a_removed_stack_has_its_commands(api):
+    file = json.loads(file_of(["db"], volumes=["data:/data"])) | {"volumes": {"data": {}}}
+    async with open_web_ui(api) as tab:
+        await deploy_new(tab, "kept", json.dumps(file))
+        await tab.until_in("section[aria-label=Data]", "kept_data", without="shoal volume rm")
+        await tab.click(".tabs a", "Settings")
+        await tab.click("button", "Remove")
+        await tab.click("dialog button", "Remove")
+        await tab.until("!location.hash.includes('settings')")
+        await tab.go("volumes")
+        await tab.until_text("its snapshots stay: shoal volume backups kept_db lists them")
+        await tab.until_text("shoal volume rm kept_data --node ")

@@ -230,12 +230,18 @@ def test_the_parts_of_a_line_are_joined_within_a_character() -> None:
 def test_the_page_and_the_nodes_see_the_same_text() -> None:
     texts = {
         "\x1b[1;31mERROR\x1b[0m disk full\r": "ERROR disk full",
+        "\r10%\r\x1b[K\r50%\r100% done\r\n": "10% 50% 100% done",
         "\x1b(B\x1b[mreset\x1b7": "reset",
         "\x1b]8;;http://a.test\x1b\\link\x1b]8;;\x07": "link",
         "a\tb\x00\x9b [31m é\x1b": "a\tb [31m é",
     }
     assert list(map(visible_text, texts)) == list(texts.values())
     assert run("logtext.js", f"return {json.dumps(list(texts))}.map(it.visibleText);") == list(texts.values())
+
+
+def test_a_snapshot_has_the_command_that_restores_it() -> None:
+    command = run("volumes.js", 'return it.restoreCommand("shop_db.2", "4f2a9c1e");')
+    assert command == "shoal volume restore shop_db --slot 2 --snapshot 4f2a9c1e --replace"
 
 
 def test_a_form_becomes_a_service_and_a_container() -> None:
