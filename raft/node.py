@@ -316,6 +316,8 @@ class RaftNode:
         self._applied_bytes = 0
         term = core.log.term_at(self._applied)
         assert term is not None
+        # Before any wait: a leader's snapshot that arrives meanwhile moves the base beyond this one.
+        base_index, base_term = core.log.base_for(self._applied, keep)
         with self.metrics.snapshots.measure():
             snapshot = Snapshot(
                 index=self._applied,
@@ -323,7 +325,6 @@ class RaftNode:
                 membership=core.log.history.at(self._applied),
                 data=await self._writer.run(self._machine.snapshot),  # only this task applies, so nothing changes
             )
-            base_index, base_term = core.log.base_for(snapshot.index, keep)
             kept = self._config.keep_old_snapshots
             await self._writer.run(self._storage.save_snapshot, snapshot, base_index, base_term, kept)
         core.compact(snapshot, keep)

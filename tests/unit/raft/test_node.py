@@ -15,7 +15,7 @@ import pytest
 
 from api.errors import Conflict, Forbidden, NotFound, Unavailable
 from api.rpc.client import CHANNEL_OPTIONS
-from raft.core.messages import Append, Entry, EntryKind, Heartbeat, Message
+from raft.core.messages import Append, Entry, EntryKind, Heartbeat, InstallSnapshot, Message, Snapshot
 from raft.errors import NotLeader
 from raft.interfaces import RaftConfig
 from raft.storage.sqlite import SqliteStorage
@@ -179,6 +179,34 @@ async def test_a_member_far_behind_gets_a_snapshot(group: Group) -> None:
     newcomer = await group.join(4)
     await group.agree("n", "119" + "x" * 20_000, [newcomer])
     assert newcomer.machine.restored == 1
+
+
+async def test_the_log_stays_valid_if_a_leaders_snapshot_arrives_during_an_own_one(group: Group) -> None:
+    await group.grow(3)
+    leader = await group.leader()
+    slow = next(host for host in group.hosts if host is not leader)
+    begun, released, saved = threading.Event(), threading.Event(), []
+    snapshot, save_snapshot = slow.machine.snapshot, slow.node._storage.save_snapshot
+
+    def held() -> bytes:
+        begun.set()
+        released.wait(DEADLINE_S)
+        return snapshot()
+
+    def recorded(made: Snapshot, base_index: int, *others: int) -> None:
+        saved.append((base_index, made.index))
+        save_snapshot(made, base_index, *others)
+
+    slow.machine.snapshot, slow.node._storage.save_snapshot = held, recorded
+    while not begun.is_set():
+        await group.propose(b"a=1")
+    core = slow.node._core
+    newer = Snapshot(index=core.log.last + 100, term=core.term, membership=core.membership, data=snapshot())
+    slow.node.receive(InstallSnapshot(to=slow.raft_id, sender=core.leader, term=core.term, snapshot=newer))
+    released.set()
+    await eventually(lambda: saved)
+    base_index, index = saved[0]
+    assert base_index <= index, "after a crash at this point, the log would not open"
 
 
 async def test_members_are_removed_and_their_ids_never_return(group: Group) -> None:
