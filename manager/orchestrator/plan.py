@@ -237,11 +237,12 @@ def plan_removal(tasks: Sequence[Task]) -> list[list[Task]]:
 
 
 def plan_excess(service: Service, tasks: Sequence[Task]) -> list[list[Task]]:
-    """Removes what an earlier release has created beyond the limit, if it has no node. That comes before any other
-    plan, which would take the time of all these slots."""
-    if len(tasks) <= (limit := replica_limit(service.spec)):
+    """Removes the slots that an earlier release has created beyond the limit, if they never had a node. That comes
+    before any other plan, which would take the time of all these slots."""
+    if len({task.slot for task in tasks}) <= (limit := replica_limit(service.spec)):
         return []
-    return plan_removal([task for task in tasks if task.slot > limit and not task.node_id])
+    placed = {task.slot for task in tasks if task.node_id}  # their next tasks begin without a node too
+    return plan_removal([task for task in tasks if task.slot > limit and task.slot not in placed])
 
 
 def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collection[int], plan: ServicePlan) -> None:

@@ -100,6 +100,16 @@ def test_tasks_beyond_the_limit_keep_running(swarm: Scenario) -> None:
     assert swarm.ids() == before
 
 
+def test_tasks_beyond_the_limit_are_restarted_and_updated(swarm: Scenario) -> None:
+    swarm.create(spec_of(replicas=6))
+    with mock.patch("manager.spec.capacity.REPLICAS_MAX", 3):
+        swarm.crash(swarm.running()[-1])
+        swarm.wait(30)
+        assert swarm.images() == ["v1"] * 6
+        swarm.update(with_image, "v2", wait_s=120)
+        assert swarm.images() == ["v2"] * 6
+
+
 def test_a_job_that_was_stored_beyond_the_limit_gets_no_more_tasks(swarm: Scenario) -> None:
     swarm.create(job_of(1))
     with mock.patch("manager.spec.capacity.REPLICAS_MAX", 30):
