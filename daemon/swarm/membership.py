@@ -353,6 +353,7 @@ class Membership:
             self._clock,
             self._emit,
             self._sealer,
+            self._disk,
             self._config.exec_root / "late",
             self._services,
             self._config.swarm_peer_port,

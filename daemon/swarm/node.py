@@ -104,6 +104,7 @@ class SwarmMember:
         clock: Clock,
         emit: Emit,
         sealer: KeySealer,
+        disk: Disk,
         spare: Path,
         services: Sequence[MemberService] = (),
         peer_port: int = PEER_PORT,
@@ -121,7 +122,7 @@ class SwarmMember:
         self._emit = emit
         self._sealer = sealer
         self._identities = IdentityStore(directory / "certificates", sealer)
-        self._disk = Disk()
+        self._disk = disk
         self._autolock = Autolock(sealer, lambda: self._identities.save(self._renewer.identity), directory, self._disk)
         self._owner = TaskOwner("swarm-member")
         self._role_lock = asyncio.Lock()
@@ -304,6 +305,8 @@ class SwarmMember:
         """Before the response to a request that may have changed autolock. After a crash, the key that the user has
         been given must open the files."""
         if self.manager is not None:
+            await self.manager.control.get_cluster()  # a follower's store may not have the change yet
+        if self.manager is not None:  # it may have stopped meanwhile
             await self._autolock.apply(self.manager)
 
     def _write_state(self) -> None:

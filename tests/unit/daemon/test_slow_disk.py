@@ -1,8 +1,10 @@
 """No step of a membership syncs a file on the event loop, where a slow disk would stop heartbeats and the API."""
 
+import asyncio
 import os
 import threading
 import traceback
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -11,7 +13,7 @@ from api.types.cluster import SwarmInit
 from ca.autolock import MARK
 from daemon.swarm.state import read_state
 from manager.cluster import raftkeys
-from tests.support.waiting import eventually
+from tests.support.waiting import DEADLINE_S, eventually
 from tests.unit.daemon.nodes import Node, join_as_manager
 from tests.unit.manager.swarm import Swarm, free_addr
 
@@ -67,3 +69,40 @@ async def test_founding_locking_and_unlocking(tmp_path, syncs):
         await membership.unlock(key)
         await membership.init(SwarmInit(listen_addr=addr, advertise_addr=addr, force_new_cluster=True))
     assert set(syncs) == {None}
+
+
+async def test_a_follower_stores_the_lock_that_the_leader_has_committed(tmp_path):
+    (tmp_path / "own").mkdir()
+    node = Node(tmp_path / "own")
+    async with Swarm(tmp_path) as swarm, node.up() as membership:
+        await join_as_manager(membership, swarm)
+        await swarm.add_manager("m3")
+        control, raft = swarm.first.control(), membership.manager().raft
+        cluster = await control.get_cluster()
+        locked = replace(cluster.spec.encryption_config, auto_lock_managers=True)
+        with mock.patch.object(raft._core, "step"):  # this manager hears of the change later
+            await control.update_cluster(replace(cluster.spec, encryption_config=locked), cluster.meta.version)
+        await membership.member.store_lock()
+        assert (node.directory / "certificates/swarm-node.key").read_bytes().startswith(MARK)
+
+
+async def test_no_write_of_the_lock_follows_the_removal_of_the_files(tmp_path):
+    node, addr = Node(tmp_path), free_addr()
+    async with node.up() as membership:
+        await membership.init(SwarmInit(listen_addr=addr, advertise_addr=addr))
+        member, released, found = membership.member, threading.Event(), []
+
+        def slow_write(*_):
+            found.append(None)
+            released.wait(DEADLINE_S)
+            found.append(node.directory.exists())
+
+        member._autolock._apply_unlock_key = slow_write
+        async with asyncio.TaskGroup() as group:
+            group.create_task(member.store_lock())
+            await eventually(lambda: found)
+            leaving = group.create_task(membership.leave(force=True))
+            await eventually(lambda: membership.member is None)
+            await asyncio.wait([leaving], timeout=0.5)  # it must not end
+            released.set()
+    assert found == [None, True]
