@@ -60,7 +60,7 @@ _UNSUPPORTED: Final = {
     "pre_start": f"use a separate service, and depends_on with {COMPLETED}",
 }
 
-PORTS_MAX: Final = 5_000
+PORTS_MAX: Final = 10_000
 """More never fit into a service's spec. The managers would say so too, but only after all checks of a deployment."""
 
 

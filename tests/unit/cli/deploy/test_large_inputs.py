@@ -15,6 +15,7 @@ from cli.swarm.deploy.translate.stack import translate
 from cli.swarm.deploy.values.sources import find_sources
 from cli.swarm.deploy.values.stored import Stored
 from cli.swarm.site.files import content_of
+from manager.controlapi.capacity import check_size
 from tests.support.calls import counted_calls
 from tests.unit.cli.deploy.test_translation import spec_of
 
@@ -62,9 +63,10 @@ def test_a_large_secret_or_config_gets_its_own_limit(tmp_path, monkeypatch, kind
 
 
 def test_a_range_of_ports_has_a_limit():
-    ports = [{"target": number, "published": str(number)} for number in range(1, 5002)]
+    ports = [{"target": number, "published": str(number)} for number in range(1, 10_002)]
     assert len(spec_of(ports=ports[:1000] * 2).endpoint_spec.ports) == 1000
-    with pytest.raises(InvalidArgument, match="5001 ports, and a service can publish at most 5000"):
+    check_size(spec_of(ports=ports[:9000]))  # the client must not refuse what the managers accept
+    with pytest.raises(InvalidArgument, match="10001 ports, and a service can publish at most 10000"):
         spec_of(ports=ports)
 
 
