@@ -38,7 +38,7 @@ def run(*, apps: int, turns: int) -> None:
 def make_compose_file(apps: int, version: str) -> dict[str, Any]:
     common = {"image": "busybox:latest", "stop_signal": "KILL"}
     server = common | {"command": "httpd -f", "environment": {"VERSION": version}}
-    services = {}
+    services: dict[str, object] = {}
     for app in range(apps):
         route = {"shoal.http.host": f"app{app}.test", "shoal.http.port": "80", "shoal.http.tls": "off"}
         writer = ["sh", "-c", "seq 5000 | tee /data/rows; exec sleep 1d"]
