@@ -383,7 +383,7 @@ def test_the_list_shows_the_backup_of_the_replica_that_is_left(swarm):
     swarm.run(swarm.execute(ops.BackUpVolumes(ref="web")))
     swarm.wait(5)
     (row,) = listing.list_volumes(swarm.store.view(), {})
-    assert (row.backup.error, row.backups["web.2"].error) == ("full", "")
+    assert (row.backup.error, list(row.backups)) == ("full", ["web.1"])
 
 
 def test_a_new_volume_does_not_show_the_backup_of_the_one_before(swarm):
