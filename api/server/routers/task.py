@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from aiohttp import web
 
 from api.server.backends import ClusterBackend
@@ -9,6 +11,8 @@ from api.server.convert.swarm import task_view
 from api.server.http import Route, is_first, query_filters, reply
 
 FILTERS = ("id", "name", "service", "node", "label", "desired-state", "_up-to-date", "runtime", "volume")
+BATCH = 500
+"""Tasks that a listing converts in one step. Ten thousand at once would delay Raft's heartbeats."""
 
 
 def routes(backend: ClusterBackend) -> list[Route]:
@@ -18,7 +22,12 @@ def routes(backend: ClusterBackend) -> list[Route]:
         control = backend.control()
         tasks = await control.list_tasks(query_filters(request, FILTERS))
         networks = control.networks()
-        return reply(request, [task_view(task, networks, first=is_first(request)) for task in tasks])
+        views = []
+        for start in range(0, len(tasks), BATCH):
+            if start:
+                await asyncio.sleep(0)
+            views += [task_view(task, networks, first=is_first(request)) for task in tasks[start : start + BATCH]]
+        return reply(request, views)
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         control = backend.control()
