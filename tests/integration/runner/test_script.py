@@ -26,7 +26,7 @@ def note(word):
     return pathlib.Path("notes").read_text().split().count(word)
 """
 LATE_ONCE = "def test_late():\n  if note('late') == 1: raise LimitExceeded"
-WITHOUT_COMMANDS = ("--skip", "lint,format,types,imports,seeds,generated")
+WITHOUT_COMMANDS = ("--skip", "lint,format,lint-ui,types,imports,seeds,generated")
 
 
 class Checkout:
