@@ -19,7 +19,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(3000)]
 HOST, STAGING = "shop.example.com", "staging.example.com"
 README, SECRETS, STAGING_GUIDE = "examples/shop/README.md", "docs/guides/secrets.md", "docs/guides/staging.md"
-DAILY = "docs/guides/command-line.md"
+DAILY, PAUSE = "docs/guides/command-line.md", "Pause a stack"
 ASK_POSTGRES = (  # whether it speaks TLS, which it answers with one letter
     "import socket; s = socket.create_connection(('127.0.0.1', 5432)); "
     "s.sendall(bytes.fromhex('0000000804d2162f')); assert s.recv(1) in (b'N', b'S')"
@@ -67,6 +67,8 @@ def do_daily_work(member):
     }
     output = ""
     for heading in re.findall(r"^## (.*)", (ROOT / DAILY).read_text(), re.MULTILINE):
+        if heading == PAUSE:  # needs the staging stack
+            continue
         for line in "".join(read_commands(DAILY, heading)).splitlines():
             command = line.partition("#")[0].strip()
             works = next((check for start, check in interrupted.items() if command.startswith(start)), "")
@@ -162,6 +164,13 @@ def test_a_team_deploys_from_fresh_clones_and_changes_no_value_by_accident(owner
     assert bob.run("shoal exec -T shop-staging_web -- cat /run/secrets/db_password 2>/dev/null") != rotated[1]
     template = "--format '{{index .Spec.TaskTemplate.ContainerSpec.Labels \"com.docker.compose.image\"}}'"
     assert len(set(owner.run(f"docker service inspect {template} shop_web shop-staging_web").split())) == 1
+
+    stop, start = (line.partition("#")[0] for line in read_commands(DAILY, PAUSE)[0].splitlines())
+    bob.run(f"{stop} --yes")
+    until(lambda: get(lab, "m2", STAGING, roots).status == 503, what="the stopped route")
+    assert get(lab, "m2", HOST, roots).status == 200
+    bob.run(start)
+    assert "Mate" in wait_served(lab, "m2", STAGING, roots).body
 
     owner.run("shoal rm shop-staging --volumes --yes")
     owner.run("shoal volume backup shop_db; shoal volume backup shop_uploads; shoal site backup")
