@@ -51,6 +51,7 @@ class Site:
         )
         holder.stdout.readline()
         self.laptop = Laptop(directory / "laptop", holder.pid)
+        self.network = Path(f"/proc/{holder.pid}/ns/net")
         self._ip("link add lan type bridge", "address add 10.0.0.100/24 dev lan", "link set lan up", "link set lo up")
         self.machines = {}
         for name in names:

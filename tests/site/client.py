@@ -28,12 +28,12 @@ CLONE_NEWNET = 0x40000000
 class Client:
     """Sends each row once, on a new connection, from the network namespace `namespace`."""
 
-    def __init__(self, namespace: Path, address: str) -> None:
+    def __init__(self, namespace: Path, address: str, *, port: int = 80, first_row: int = 1) -> None:
         self.address = address
         """The node whose published port gets the next request."""
         self.tls: ssl.SSLContext | None = None
         """With it, requests go to port 443."""
-        self._namespace = namespace
+        self._namespace, self._port, self._first_row = namespace, port, first_row
         self._requests: list[Future[Request]] = []
         self._stopping = threading.Event()
         # If a thread cannot enter the namespace, the pool runs nothing: no request leaves from the machine's network.
@@ -59,16 +59,16 @@ class Client:
                 raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), self._namespace)
 
     def _schedule(self) -> None:
-        rows = itertools.count(1)
+        rows = itertools.count(self._first_row)
         while not self._stopping.wait(INTERVAL_S):
-            self._requests.append(self._pool.submit(_write, self.address, next(rows), self.tls))
+            self._requests.append(self._pool.submit(_write, self.address, self._port, next(rows), self.tls))
 
 
-def _write(address: str, row: int, tls: ssl.SSLContext | None) -> Request:
+def _write(address: str, port: int, row: int, tls: ssl.SSLContext | None) -> Request:
     sent = time.monotonic()
     try:
         with contextlib.closing(HTTPConnection(HOST)) as connection:
-            connection.sock = socket.create_connection((address, 443 if tls else 80), CONNECT_TIMEOUT_S)
+            connection.sock = socket.create_connection((address, 443 if tls else port), CONNECT_TIMEOUT_S)
             connection.sock.settimeout(RESPONSE_TIMEOUT_S)
             if tls:
                 connection.sock = tls.wrap_socket(connection.sock, server_hostname=HOST)

@@ -1,0 +1,158 @@
+"""A whole site of the last release's package is upgraded under load, with only the steps of the changelog."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shutil
+
+import pytest
+
+from daemon import VERSION
+from tests import releases
+from tests.hosts.rented import RentedSite
+from tests.hosts.site import ADDRESSES, LONG_S
+from tests.site import images, results
+from tests.site.client import Client
+from tests.site.deployment import STACK
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.root, pytest.mark.timeout(3600)]
+
+PASSWORD = "stored-password"
+COMPOSE = """
+services:
+  app:
+    build: app
+    command: [gunicorn, --bind=:8000, --threads=32, --worker-tmp-dir=/dev/shm, --chdir=/, "app:application"]
+    environment: {VERSION: "${VERSION}"}
+    configs: [{source: app, target: /app.py}]
+    secrets: [password]
+    ports: ["8080:8000"]
+    depends_on: [db]
+    healthcheck: {test: "wget -qO- 127.0.0.1:8000/health", interval: 2s, timeout: 30s, start_period: 120s}
+    deploy:
+      replicas: 3
+      labels: {shoal.http.host: shop.test, shoal.http.port: "8000", shoal.http.tls: internal}
+  db:
+    build: postgres
+    command: [sh, /postgres.sh]
+    user: site
+    configs: [{source: postgres, target: /postgres.sh}]
+    secrets: [password]
+    volumes: ["data:/data"]
+    healthcheck: {test: "pg_isready --host=127.0.0.1", interval: 2s, timeout: 30s, start_period: 120s}
+    deploy: {labels: {shoal.backup: "@daily"}}
+  files:
+    image: busybox
+    init: true
+    command: sleep 1d
+    volumes: ["uploads:/uploads"]
+volumes: {data: {}, uploads: {}}
+secrets: {password: {file: password.txt}}
+configs:
+  app: {file: app.py}
+  postgres: {file: postgres.sh}
+"""
+CONTAINERS = "docker ps -q | xargs -r docker inspect --format '{{.Name}} {{.Id}} {{.State.StartedAt}}'"
+
+
+def write_project(directory):
+    """Returns the files that only the swarm should keep."""
+    images.build_missing(("app", "postgres"))
+    for name in ("app", "postgres"):
+        (directory / name).mkdir(parents=True)
+        shutil.copy(images.cached_image(name) / "layer.tar.gz", directory / name)
+        (directory / name / "Dockerfile").write_text(f"FROM scratch\nADD layer.tar.gz /\nENV PATH={images.PATH}\n")
+    for name in ("app.py", "postgres.sh"):
+        shutil.copy(STACK / name, directory)
+    (directory / "compose.yaml").write_text(COMPOSE)
+    private = {directory / ".env": "VERSION=1\n", directory / "password.txt": PASSWORD}
+    for path, text in private.items():
+        path.write_text(text)
+    return list(private)
+
+
+@contextlib.contextmanager
+def writing_rows(site):
+    """Through the published port of each host. Yields the clients."""
+    clients = [
+        Client(site.network, address, port=8080, first_row=number * 10**6)
+        for number, address in enumerate(ADDRESSES.values())
+    ]
+    with contextlib.ExitStack() as stack:
+        for client in clients:
+            client.start()
+            stack.callback(client.stop)
+        yield clients
+
+
+def test_an_upgrade_fails_no_request_and_restarts_no_task(package, old_package, tmp_path):
+    (tree := tmp_path / "release").mkdir()
+    old_client = releases.unpack(releases.RELEASES[0], tree)
+    with contextlib.ExitStack() as stack:
+        site = RentedSite(stack, tmp_path)
+        laptop = site.laptop
+        file = ("-f", "shop/compose.yaml")
+
+        def old(*words):
+            print(text := laptop.run(*old_client, *words, timeout_s=LONG_S))
+            return text
+
+        def new(*words, status=0):
+            print(text := laptop.shoal(*words, status=status, timeout_s=LONG_S))
+            return text
+
+        def list_containers():
+            return {line for name in ADDRESSES for line in site.shell(name, CONTAINERS).splitlines()}
+
+        for address in ADDRESSES.values():
+            old("node", "add", f"ann@{address}", "--manager", "--package", str(old_package), "--yes")
+        private = write_project(laptop.directory / "shop")
+        old("env", "import", *file)
+        for path in private:
+            path.unlink()
+        old("deploy", *file)
+        old("exec", "shop_files", "--", "sh", "-c", "echo photo >/uploads/first")
+        host_key = laptop.run("ssh-keygen", "-F", ADDRESSES["c"], "-f", "known").splitlines()[1]
+        credentials = f"RESTIC_PASSWORD=secret\nSSH_KNOWN_HOSTS={host_key}\n{(laptop.directory / 'key').read_text()}"
+        (laptop.directory / "backup.env").write_text(credentials)
+        repository = f"sftp:ann@{ADDRESSES['c']}:/home/ann/backups"
+        old("site", "set", "--repository", repository, "--credentials=backup.env", "--key-file=site.key", "--yes")
+        old("volume", "backup", "shop_db")
+        until(lambda: {site.get(name) for name in ADDRESSES} == {"200"}, what="the route")
+        before = list_containers()
+        assert len(before) == 5
+
+        with writing_rows(site) as clients, site.without_failed_requests(*ADDRESSES):
+            assert "ufw allow 8080/tcp" in new("node", "upgrade", "--package", str(package), status=1)
+            for name in ADDRESSES:
+                site.shell(name, "ufw allow 8080/tcp")
+            assert "upgraded 3 of 3" in site.node("upgrade", "--package", str(package))
+            versions = laptop.run("docker", "node", "ls", "--format={{.EngineVersion}}").split()
+            assert [version.partition("+")[0] for version in versions] == [VERSION] * 3
+            assert "not open" not in new("deploy", *file)
+            old("deploy", *file)
+            new("site", "backup")
+            new("status")
+        assert list_containers() == before
+
+        requests = [request for client in clients for request in client.completed()]
+        query = ("psql", "--host=/tmp", "--dbname=postgres", "-At", "--command=SELECT id FROM entries")
+        rows = laptop.shoal("exec", "shop_db", "--", *query).split()
+        print(f"{len(requests)} rows were sent, and {len(rows)} are stored")
+        assert requests
+        assert [request for request in requests if request.error] == []
+        assert results.row_problems(requests, map(int, rows)) == []
+
+        assert laptop.shoal("env", "get", "--stack=shop", "VERSION").strip() == "1"
+        assert laptop.shoal("exec", "shop_db", "--", "cat", "/run/secrets/password") == PASSWORD
+
+        # The last release has backed up the database before it had a row, and never the uploads.
+        laptop.shoal("exec", "shop_files", "--", "rm", "/uploads/first")
+        new("volume", "restore", "shop_files", "--replace", "--yes")
+        assert laptop.shoal("exec", "shop_files", "--", "cat", "/uploads/first") == "photo\n"
+        snapshots = json.loads(laptop.shoal("volume", "backups", "shop_db", "--json"))
+        oldest = min(snapshots, key=lambda snapshot: snapshot["Time"])
+        new("volume", "restore", "shop_db", "--snapshot", oldest["ID"], "--replace", "--yes")
+        assert laptop.shoal("exec", "shop_db", "--", *query) == ""
