@@ -218,6 +218,7 @@ class BeginRevision(Operation, frozen=True, kw_only=True):
     certificate: str = ""
     """The client's, if that is a stack's. The leader fills it in."""
     verdict: VerdictOptions | None = None
+    stopped: list[str] = []
 
 
 class FinishRevision(Operation, frozen=True, kw_only=True):

@@ -14,9 +14,14 @@ class DataService(Api, kw_only=True):
     spec: ServiceSpec
     project_paths: list[str] = []
     """Those of its paths that are in the project's directory on the manager."""
-    home_paths: list[str] = []
+    home_paths: list[str] | None = None
     """Those of `project_paths` that contain the user's home directory. It has keys, so no default backup has them."""
     external_volumes: list[str] = []
+
+    @property
+    def paths_for_backups(self) -> set[str]:
+        """If the client does not say which of them contain a home directory, any may."""
+        return set() if self.home_paths is None else {*self.project_paths} - {*self.home_paths}
 
 
 class DataRequest(Api, kw_only=True):

@@ -196,6 +196,8 @@ class RevisionBody(Api, kw_only=True):
     builds: dict[str, dict[str, str]] = {}
     verdict: VerdictOptions | None = None
     """Asks the leader to give the verdict if this client goes."""
+    stopped: list[str] = []
+    """The services that the plan leaves stopped."""
 
 
 class ResultBody(Api, kw_only=True):

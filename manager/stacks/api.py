@@ -74,6 +74,7 @@ class StackApi:
             uses=body.uses,
             builds=outcome.limit_builds(body.builds),
             verdict=body.verdict,
+            stopped=body.stopped,
         )
         number = int(await self._execute_on_leader(stack, operation))
         # A rollback, a detached deployment and a very large one get no takeover.

@@ -13,7 +13,7 @@ from api.types.dataplan import DataRequest
 from api.types.datarecords import DataRecord
 from api.types.levels import CLIENT_TOO_OLD
 from api.types.objects import Service
-from api.types.stacks import Result, StackLock, StackRevision
+from api.types.stacks import ONE_OFF_LABEL, Result, StackLock, StackRevision
 from api.types.values import StackValues
 from base.clock import NS
 from manager import isolation
@@ -82,6 +82,7 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
         return lock.revision  # a repeated request
     values = batch.view.get(StackValues, stack)
     data = _require_current_client(values, operation)
+    _require_known_stops(operation, batch)
     _validate_revision(operation, batch)
     revisions, present = history.revisions_of_stack(batch.view, stack), history.present_specs(batch.view, stack)
     number = revisions[-1].number + 1 if revisions else 1
@@ -164,6 +165,16 @@ def _require_current_client(values: StackValues | None, operation: ops.BeginRevi
     if operation.data is None or ignores_values or any(found.unstored is None for found in operation.uses.values()):
         raise Conflict(f"nothing was deployed: {CLIENT_TOO_OLD}")
     return operation.data
+
+
+def _require_known_stops(operation: ops.BeginRevision, batch: Batch) -> None:
+    """A client that knows of no stop would take a stopped service for deployed, and start others on its data."""
+    specs = (service.spec for service in history.services_of(batch.view, operation.stack) if service.stopped_at)
+    if unknown := sorted({spec.name for spec in specs if ONE_OFF_LABEL not in spec.labels} - {*operation.stopped}):
+        raise Conflict(
+            f"nothing was deployed: {unknown[0]} is stopped, and this client's plan does not allow for that. Upgrade "
+            f"shoal, or run shoal start {operation.stack} first"
+        )
 
 
 def _validate_revision(operation: ops.BeginRevision, batch: Batch) -> None:

@@ -149,7 +149,7 @@ def plan_backups(
             status = _with_location(status, _repository_location(view, policy))
             if is_default and site is not None:
                 status = defaultbackups.with_request(view, service, number, status, site)
-            status = _after_stop(view, service, status)
+            status = _after_stop(view, defaultbackups.list_stopped_users(view, service, number), status)
             due = policy.schedule.next(status.started_at)
             if status.error and not (is_default and status.has_copied):
                 due = min(due, status.failed_at + RETRY_NS)
@@ -172,19 +172,20 @@ def plan_backups(
     return (service if slots == service.slots else replace(service, slots=slots)), min(wakes, default=None)
 
 
-def _after_stop(view: View, service: Service, status: BackupStatus) -> BackupStatus:
-    """A backup is due at once when the tasks of a stopped service have ended, so that its last writes are safe. The
-    start cancels it until it has its local copy, which a starting container would make fail."""
-    if not service.stopped_at and status.served_stop:
-        status = replace(status, served_stop=0)
+def _after_stop(view: View, stopped: Collection[Service], status: BackupStatus) -> BackupStatus:
+    """A backup is due at once when the tasks of the data's `stopped` users have ended, so that their last writes are
+    safe. The start cancels it until it has its local copy, which a starting container would make fail."""
+    stopped_at = max((user.stopped_at for user in stopped), default=0)
+    if stopped_at < status.served_stop:
+        status = replace(status, served_stop=stopped_at)
         if status.checking or status.copied_at or (status.started_at and not status.run_id):
             return status
         return replace(status, run_id="", waiting="", started_at=max(status.taken_at, status.since))
-    if not service.stopped_at or status.served_stop == service.stopped_at or status.run_id:
+    if stopped_at == status.served_stop or status.run_id:
         return status
-    if any(may_run(task) and not task.unreachable for task in view.tasks_of_service(service.id)):
+    if any(may_run(task) and not task.unreachable for user in stopped for task in view.tasks_of_service(user.id)):
         return status
-    return replace(status, served_stop=service.stopped_at, started_at=0)
+    return replace(status, served_stop=stopped_at, started_at=0)
 
 
 def _find_current_members(view: View, service: Service) -> Collection[int]:

@@ -69,6 +69,18 @@ def describe_owners(owners: Mapping[str, str]) -> str:
     return ", ".join(f"{name} is in the backups of {owner}" for name, owner in sorted(owners.items()))
 
 
+def list_stopped_users(view: View, service: Service, number: int) -> list[Service]:
+    """The stopped services that have the slot's data, which may include its own."""
+    others = [other for other in view.all(Service) if other.stopped_at and other.id != service.id]
+    places, home = _mounted(service, number).places if others else set(), service.slots[number].home
+    sharing = [
+        other
+        for other in others
+        if any(slot.home == home and places & _mounted(other, its).places for its, slot in other.slots.items())
+    ]
+    return [service, *sharing] if service.stopped_at else sharing
+
+
 def _find_taken(view: View, service: Service, number: int, places: set[str]) -> dict[str, str]:
     """By place, the service whose slot comes first."""
     if BACKUP in service.spec.labels:

@@ -44,6 +44,15 @@ MUTATIONS = (
         fails_with="/home/shop/uploads",
     ),
     Mutation(
+        name="a-stop-ignores-the-other-users-of-the-data",
+        file="manager/volumes/defaultbackups.py",
+        old="return [service, *sharing] if service.stopped_at else sharing",
+        new="return [service] if service.stopped_at else []",
+        loses="the last writes of a stopped service to a volume that another one backs up",
+        test="tests/simulation/system/test_stops.py::test_scenario_with_a_stop[shared_data_is_backed_up_after_each_stopped_user]",
+        fails_with="last_row",
+    ),
+    Mutation(
         name="a-request-skips-data-with-an-old-snapshot",
         file="manager/volumes/defaultbackups.py",
         old="and has_all and is_recent:",

@@ -115,7 +115,7 @@ class Deployment:
         revision.services, revision.removed = plan.changed_specs(), plan.removed_names
         revision.rollback_to, revision.data = self.planner.rollback_to, self.planner.data_request
         revision.allow_closed_ports = self._options.allow_broken_addresses
-        revision.ignore_majority = self._options.ignore_majority
+        revision.ignore_majority, revision.stopped = self._options.ignore_majority, sorted(plan.stopped)
         if not self._options.detach:
             revision.verdict = VerdictOptions(atomic=atomic, timeout_s=self._options.timeout)
         self._lock.begin_revision(revision)

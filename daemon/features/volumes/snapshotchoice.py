@@ -111,12 +111,15 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     # Another swarm's volumes are never this one's, so its snapshots count by their names.
     if body.snapshot or view is None or service is None or newest.owner != swarm:
         return newest
-    present = origins.origins_of_slot(view, service, slot_of(newest, body, backup_names(view, body.name)) or 0)
+    slot = slot_of(newest, body, backup_names(view, body.name)) or 0
+    present = origins.origins_of_slot(view, service, slot)
     wanted = _wanted_names(present, body.volumes)
     with_names = [snapshot for snapshot in candidates if not wanted or not wanted.isdisjoint(snapshot.volumes)]
     newer: list[Snapshot] = []
     for snapshot in reversed(with_names):
         if _has_present_data(snapshot, newer, present, wanted):
+            if body.replace and slot in service.slots:
+                _refuse_state_of_stop(defaultbackups.list_stopped_users(view, service, slot), snapshot, with_names)
             return snapshot
         newer.append(snapshot)
     if with_names:
@@ -126,6 +129,19 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     raise Conflict(
         f"the present data of {body.name} has no backup: snapshot {newest.id} is of an earlier volume or directory. "
         f"To replace the data with that, as after an accidental removal, pass --snapshot {newest.id}"
+    )
+
+
+def _refuse_state_of_stop(stopped: Collection[Service], chosen: Snapshot, snapshots: Sequence[Snapshot]) -> None:
+    """After an accident, people stop the service first. That makes a snapshot of the damage, which is the newest."""
+    first = min(stopped, key=lambda user: user.stopped_at, default=None)
+    if first is None or chosen.time < first.stopped_at:
+        return
+    earlier = [snapshot for snapshot in snapshots if snapshot.time < first.stopped_at]
+    before = f"The last one before the stop is {earlier[-1].id}" if earlier else "There is none from before the stop"
+    raise Conflict(
+        f"the newest snapshot, {chosen.id}, was made after {first.spec.name} was stopped, so it undoes no mistake from "
+        f"before that. {before}. Choose with --snapshot"
     )
 
 

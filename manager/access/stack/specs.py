@@ -138,7 +138,7 @@ def check_data_request(owner: Ownership, stack: str, request: DataRequest) -> No
         present = owner.view.service_named(service.spec.name)
         recorded = present.data.project_paths if present is not None and present.data is not None else []
         # A recorded path is backed up, and restored as root, for each of the stack's services that mounts it.
-        if new := set(service.project_paths) - {*recorded, *service.home_paths}:
+        if new := service.paths_for_backups - {*recorded}:
             of_stack = (need for spec in (service.spec, *owner.own_specs) for need in needs_of(owner, spec))
             needs |= {need for need in of_stack if host_path(need.text) in new}
     owner.scope.require(f"stack {stack}", needs)

@@ -20,7 +20,7 @@ def list_project_paths(plan: Plan, service: Planned) -> list[str]:
     # After a rename that is rolled back, only the other service's record has them.
     known = {path for record in (service.record, *plan.records.values()) for path in record.project_paths}
     places = {mount.place for mount in (*service.mounts, *service.record.mounts)}
-    return sorted(places & {*known, *service.given.project_paths} - set(service.given.home_paths))
+    return sorted(places & {*known, *service.given.paths_for_backups} - {*(service.given.home_paths or ())})
 
 
 def check(plan: Plan) -> None:
@@ -32,7 +32,7 @@ def check(plan: Plan) -> None:
     services = [Service(id="", spec=spec) for spec in plan.request.unselected]
     files = {row.name for row in plan.survey.copies if row.driver == FILE}
     for planned in plan.services:
-        directories = [path for path in planned.given.project_paths if path not in {*files, *planned.given.home_paths}]
+        directories = sorted(planned.given.paths_for_backups - files)
         services.append(Service(id="", spec=planned.spec, data=replace(planned.record, project_paths=directories)))
     by_label = {name for service in services if BACKUP in service.spec.labels for name in _covered_places(service)}
     covered = {name for service in services for name in _covered_places(service)}

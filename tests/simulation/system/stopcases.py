@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import random
+import re
 import sys
 from dataclasses import replace
 
@@ -162,6 +163,7 @@ async def no_plan_starts_a_service_in_place_of_a_stopped_one_or_waits_for_it(use
     for services, reason in (
         ((web, migration, renamed), "would give its data to shop_pg"),
         ((web, migration, without_data, renamed), "would give its data to shop_pg"),
+        ((web, migration, replace(DATABASE, logs="logs")), "would get other data: shop_logs"),
         ((replace(web, build=2), replace(migration, build=2), DATABASE), "would wait for shop_migrate"),
     ):
         world.project = Project(services)
@@ -184,11 +186,37 @@ async def the_data_of_a_stopped_service_can_be_moved_and_restored(user):
     await stop(user, STACK)
     await _succeeds(world, "volume", "move", "shop_store", other)
     await world.sleep(90)
-    await _succeeds(world, "volume", "restore", "shop_store", "--replace", "--yes")
+    restore = ("volume", "restore", "shop_store", "--replace", "--yes")
+    refused = await world.shoal(*restore)
+    assert refused.status == 1
+    assert "was made after shop_store was stopped" in refused.output
+    await _succeeds(world, *restore, "--snapshot", re.search(r"the newest snapshot, (\w+),", refused.output)[1])
     assert await world.inspect("/swarm/troubles") == []
     await _starts(user, STACK)  # the observer requires the last row
     world.observer.stopping = set()
     assert [found.host.name for found in world.containers("shop_store")] == [other]
+
+
+async def shared_data_is_backed_up_after_each_stopped_user(user):
+    world = user.world
+    owner = Service("app", "worker", volume="data", replicas=1, shares_volumes=True)
+    await _begin(user, Service("web", "web"), owner, replace(DATABASE, shares_volumes=True))
+    assert await back_up_site(user, random.Random(1))
+    for name in ("shop_store", STACK):
+        await world.sleep(100)
+        before = default_snapshots(world)[-1]
+        await stop(user, name)
+        await world.sleep(400)
+        last = default_snapshots(world)[-1]
+        assert last.hostname == "shop_app.1"
+        assert last.files["shop_data"][ROWS].splitlines()[-1] == world.observer.datasets["store"].last_row
+        refused = await world.shoal("volume", "restore", "shop_app", "--replace", "--yes")
+        assert f"The last one before the stop is {before.id[:8]}" in refused.output, refused.output
+        await _starts(user, STACK)
+        world.observer.stopping = set()
+        await world.sleep(60)
+        assert default_snapshots(world)[-1] is last
+        assert await world.inspect("/swarm/troubles") == []
 
 
 async def a_restored_site_keeps_its_stopped_services_and_their_data(user):
@@ -216,6 +244,7 @@ CASES = {
         a_version_that_fails_at_the_start_is_rolled_back_and_fails_the_command,
         no_plan_starts_a_service_in_place_of_a_stopped_one_or_waits_for_it,
         the_data_of_a_stopped_service_can_be_moved_and_restored,
+        shared_data_is_backed_up_after_each_stopped_user,
         a_restored_site_keeps_its_stopped_services_and_their_data,
     )
 }

@@ -128,7 +128,12 @@ class Swarm:
         leaving = sorted(set(own) - names)
         request = DataRequest(
             services=[
-                DataService(spec=found.spec, project_paths=found.project_paths, external_volumes=found.external_volumes)
+                DataService(
+                    spec=found.spec,
+                    project_paths=found.project_paths,
+                    home_paths=[],
+                    external_volumes=found.external_volumes,
+                )
                 for found in stack.services
             ],
             unselected=stack.unselected,

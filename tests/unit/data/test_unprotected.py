@@ -20,12 +20,14 @@ def admitted(swarm, labels=None, home_paths=()):
     ]
     (spec,) = specs_of({"db": {"image": "db", "volumes": mounts}})
     spec = replace(spec, labels=spec.labels | {"com.docker.stack.deployed-by": "shoal"} | (labels or {}))
-    service = DataService(spec=spec, project_paths=["/p/up"], home_paths=list(home_paths))
+    service = DataService(spec=spec, project_paths=["/p/up"], home_paths=home_paths)
     admission = admit(swarm.view, Survey((), ()), "s", DataRequest(services=[service]), "m1")
     return spec, admission.records["s_db"], "no backup covers /up" in " ".join(admission.plan.warnings)
 
 
-@pytest.mark.parametrize(("home_paths", "expected"), [([], (["/p/up"], False)), (["/p/up"], ([], True))])
+@pytest.mark.parametrize(
+    ("home_paths", "expected"), [([], (["/p/up"], False)), (["/p/up"], ([], True)), (None, ([], True))]
+)
 def test_a_directory_with_the_home_directory_is_not_recorded(home_paths, expected):
     _, record, warns = admitted(Swarm(), home_paths=home_paths)
     assert (record.project_paths, warns) == expected

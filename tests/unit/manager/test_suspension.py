@@ -5,16 +5,20 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.errors import NotSupported
+from api.errors import Conflict, NotSupported
+from api.types.dataplan import DataRequest
+from api.types.labels import STACK_LABEL
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.levels import LEVEL, OLDEST_LEVEL
 from api.types.objects import ManagerStatus, TaskState
 from api.types.swarm import ContainerSpec, GlobalService, Mount, ServiceMode, TaskSpec
 from base.ids import swarm_id
+from manager import operations as ops
 from manager.autoscaler.decide import may_scale
 from manager.controlapi.featurelevel import check_joiner
 from manager.orchestrator.plan import plan_service
 from manager.orchestrator.slots import Context
+from manager.stacks.mutations import handlers
 from manager.store.transitions import Component
 from manager.suspension import start_service, stop_service
 from manager.volumes.backups import _after_stop
@@ -81,6 +85,23 @@ async def test_such_a_manager_cannot_join_while_a_service_is_stopped():
     check_joiner(store.view(), LEVEL)
 
 
+async def test_only_a_plan_that_knows_of_the_stop_begins_a_revision():
+    store, _, _ = await api(make.node("m1"))
+    service = stop_service(make.service(), NOW)
+    service = replace(service, spec=replace(service.spec, labels={STACK_LABEL: "shop"}))
+    await store.update(Component.CONTROL_API, lambda batch: batch.put(service))
+
+    async def begin(stack, stopped):
+        await handlers(store)[ops.LockStack](ops.LockStack(stack=stack, token="t", holder="me"))
+        operation = ops.BeginRevision(stack=stack, token="t", data=DataRequest(), stopped=stopped)
+        return await handlers(store)[ops.BeginRevision](operation)
+
+    with pytest.raises(Conflict, match="shoal start shop"):
+        await begin("shop", [])
+    assert await begin("shop", [service.spec.name])
+    assert await begin("blog", [])
+
+
 @pytest.mark.parametrize(
     ("service", "expected"),
     [
@@ -111,5 +132,5 @@ def test_a_reserved_volume_is_neither_pruned_nor_dangling():
 async def test_the_start_cancels_the_last_backup_until_it_has_its_copy(copied_at, run_id):
     store, _, _ = await api(*NODES.values())
     status = BackupStatus(since=1, started_at=NOW, run_id="run", served_stop=NOW, copied_at=copied_at)
-    after = _after_stop(store.view(), make.service(), status)
+    after = _after_stop(store.view(), [], status)
     assert (after.run_id, after.error, after.served_stop) == (run_id, "", 0)

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Iterator
 
 from api.types.dataplan import Handover
 from api.types.labels import DEPENDS_ON
+from api.types.mountsharing import place_of, written_data
+from cli.swarm.deploy.model import mounts_of
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.revert import is_migration
 
@@ -23,7 +25,7 @@ def list_refusals(plan: Plan, handovers: Iterable[Handover]) -> list[str]:
         for handover in handovers
         if handover.giver in stopped
     ]
-    return list(dict.fromkeys([*refusals, *_refuse_waits(plan)])) or list(_refuse_creations(plan))
+    return list(dict.fromkeys([*refusals, *_refuse_waits(plan)])) or [*_refuse_creations(plan), *_refuse_new_data(plan)]
 
 
 def _refuse_creations(plan: Plan) -> Iterator[str]:
@@ -36,6 +38,15 @@ def _refuse_creations(plan: Plan) -> Iterator[str]:
         return
     for name in sorted(plan.stopped.intersection(plan.removed_names)):
         yield f"{name} is stopped, and {created} would start in its place. {_advise(name)}, or remove it separately"
+
+
+def _refuse_new_data(plan: Plan) -> Iterator[str]:
+    """Only a task creates a volume. Until then the service's backups would fail, and the site's restore too."""
+    for spec in plan.changed_specs():
+        if spec.name in plan.stopped:
+            present = set(map(place_of, mounts_of(plan.current[spec.name].spec)))
+            for place in sorted(set(map(place_of, written_data(mounts_of(spec)))) - present):
+                yield f"{spec.name} is stopped, and would get other data: {place}. {_advise(spec.name)}"
 
 
 def _refuse_waits(plan: Plan) -> Iterator[str]:
