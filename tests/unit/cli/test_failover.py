@@ -338,6 +338,8 @@ def test_an_image_name_of_the_contexts_manager_is_not_looked_up_on_another():
         ([], Location(name="/srv/db", node_id="w1"), False),
         ([], Location(name="shop_data", node_id="m2"), False),
         (["node.hostname==m2"], Location(name="/srv/db", node_id="m2"), False),
+        (["node.role==manager"], Location(name="/srv/db", node_id="m2"), True),
+        (["node.hostname!=m3"], Location(name="/srv/db", node_id="m2"), True),
     ],
 )
 def test_a_path_of_the_contexts_manager_is_not_moved_to_another(constraints, location, is_refused):

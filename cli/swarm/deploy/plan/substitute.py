@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from api.rules.specs import constraints
 from api.rules.specs.specparts import constraints_of
+from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, Location, location_name
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.swarm import Deployed
@@ -29,5 +31,11 @@ def list_refusals(stack: Stack, current: Mapping[str, Deployed], locations: Iter
         f"{spec.name} would get its directory {paths[spec.labels[LOCATION_LABEL]]} on another manager than that of the "
         f"context. {ADVICE}"
         for spec in (service.spec for service in stack.services)
-        if spec.name not in current and spec.labels.get(LOCATION_LABEL) in paths and not constraints_of(spec)
+        if spec.name not in current and spec.labels.get(LOCATION_LABEL) in paths and not _names_node(spec)
     ]
+
+
+def _names_node(spec: ServiceSpec) -> bool:
+    """A constraint such as `node.role==manager` still leaves the choice to the default."""
+    parsed = constraints.parse(constraints_of(spec))
+    return any(one.equal and one.key.casefold() in ("node.hostname", "node.id") for one in parsed)
