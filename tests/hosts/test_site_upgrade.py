@@ -15,6 +15,7 @@ from tests.hosts.site import ADDRESSES, LONG_S
 from tests.site import images, results
 from tests.site.client import Client
 from tests.site.deployment import STACK
+from tests.support.laptop import SHOAL
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(3600)]
@@ -103,22 +104,25 @@ def test_an_upgrade_fails_no_request_and_restarts_no_task(package, old_package, 
             print(text := laptop.shoal(*words, status=status, timeout_s=LONG_S))
             return text
 
+        def read(*words):
+            return laptop.run("sh", "-c", '"$@" 2>/dev/null', "-", SHOAL, *words).strip()
+
         def list_containers():
             return {line for name in ADDRESSES for line in site.shell(name, CONTAINERS).splitlines()}
 
         for address in ADDRESSES.values():
             old("node", "add", f"ann@{address}", "--manager", "--package", str(old_package), "--yes")
+        host_key = laptop.run("ssh-keygen", "-F", ADDRESSES["c"], "-f", "known").splitlines()[1]
+        credentials = f"RESTIC_PASSWORD=secret\nSSH_KNOWN_HOSTS={host_key}\n{(laptop.directory / 'key').read_text()}"
+        (laptop.directory / "backup.env").write_text(credentials)
+        repository = f"sftp:ann@{ADDRESSES['c']}:/home/ann/backups"
+        old("site", "set", "--repository", repository, "--credentials=backup.env", "--key-file=site.key", "--yes")
         private = write_project(laptop.directory / "shop")
         old("env", "import", *file)
         for path in private:
             path.unlink()
         old("deploy", *file)
         old("exec", "shop_files", "--", "sh", "-c", "echo photo >/uploads/first")
-        host_key = laptop.run("ssh-keygen", "-F", ADDRESSES["c"], "-f", "known").splitlines()[1]
-        credentials = f"RESTIC_PASSWORD=secret\nSSH_KNOWN_HOSTS={host_key}\n{(laptop.directory / 'key').read_text()}"
-        (laptop.directory / "backup.env").write_text(credentials)
-        repository = f"sftp:ann@{ADDRESSES['c']}:/home/ann/backups"
-        old("site", "set", "--repository", repository, "--credentials=backup.env", "--key-file=site.key", "--yes")
         old("volume", "backup", "shop_db")
         until(lambda: {site.get(name) for name in ADDRESSES} == {"200"}, what="the route")
         before = list_containers()
@@ -139,20 +143,20 @@ def test_an_upgrade_fails_no_request_and_restarts_no_task(package, old_package, 
 
         requests = [request for client in clients for request in client.completed()]
         query = ("psql", "--host=/tmp", "--dbname=postgres", "-At", "--command=SELECT id FROM entries")
-        rows = laptop.shoal("exec", "shop_db", "--", *query).split()
+        rows = read("exec", "shop_db", "--", *query).split()
         print(f"{len(requests)} rows were sent, and {len(rows)} are stored")
         assert requests
         assert [request for request in requests if request.error] == []
         assert results.row_problems(requests, map(int, rows)) == []
 
-        assert laptop.shoal("env", "get", "--stack=shop", "VERSION").strip() == "1"
-        assert laptop.shoal("exec", "shop_db", "--", "cat", "/run/secrets/password") == PASSWORD
+        assert read("env", "get", "--stack=shop", "VERSION") == "1"
+        assert read("exec", "shop_db", "--", "cat", "/run/secrets/password") == PASSWORD
 
         # The last release has backed up the database before it had a row, and never the uploads.
-        laptop.shoal("exec", "shop_files", "--", "rm", "/uploads/first")
+        read("exec", "shop_files", "--", "rm", "/uploads/first")
         new("volume", "restore", "shop_files", "--replace", "--yes")
-        assert laptop.shoal("exec", "shop_files", "--", "cat", "/uploads/first") == "photo\n"
-        snapshots = json.loads(laptop.shoal("volume", "backups", "shop_db", "--json"))
+        assert read("exec", "shop_files", "--", "cat", "/uploads/first") == "photo"
+        snapshots = json.loads(read("volume", "backups", "shop_db", "--json"))
         oldest = min(snapshots, key=lambda snapshot: snapshot["Time"])
         new("volume", "restore", "shop_db", "--snapshot", oldest["ID"], "--replace", "--yes")
-        assert laptop.shoal("exec", "shop_db", "--", *query) == ""
+        assert read("exec", "shop_db", "--", *query) == ""
