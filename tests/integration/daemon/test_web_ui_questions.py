@@ -59,7 +59,7 @@ async def test_nothing_stops_a_service_without_a_question(api):
         await tab.click("button", "Stop")
         await cancel_by_keyboard(tab, "Stop web.1", "8099", "a task of the service web")
         await tab.go("host")
-        await tab.click("section[aria-label=Containers] button", "Remove")
+        await tab.click("section[aria-label=Containers] button", "Remove…")
         await cancel_by_keyboard(tab, "a task of the service web")
         assert api.inspect(container["Id"])["State"]["Running"]
 
