@@ -237,6 +237,7 @@ async def test_every_field_of_a_revision_and_a_data_plan_has_a_class(tmp_path):
     free = {"Token", "Commit", "RollbackTo", "IsRestore", "AllowEmpty", "AllowEmptyVolumes", "ExternalVolumes"}
     free |= {"AllowClosedPorts", "IgnoreMajority", "Worked", "Statuses", "HttpPorts"}
     free |= {"HomePaths"}  # they only leave a path unrecorded
+    free |= {"Stopped"}  # only compared with the stack's own services, and not stored
     free |= {"Verdict"}  # the leader restores only specs that it has read from the store
     free |= {"Origin", "Builds", "Uses"}  # the leader marks the uses as the certificate's: test_values.py
     of_service = {"Spec": spec("blog_web"), "ProjectPaths": ["/srv"]}

@@ -529,13 +529,15 @@ async def test_a_new_project_path_needs_its_grant(tmp_path):
     async with world_in(tmp_path) as world:
         mounting = spec(change=mount(Type="bind", Source="/srv/a"))
         await world.ok(world.admin, "POST", world.update(), mounting)
-        plan, claim = "/swarm/stacks/shop/data-plan", {"Services": [{"Spec": mounting, "ProjectPaths": ["/srv/a"]}]}
+        unrecorded = {"Spec": mounting, "ProjectPaths": ["/srv/a"]}
+        plan, claim = "/swarm/stacks/shop/data-plan", {"Services": [{**unrecorded, "HomePaths": []}]}
 
         def check(body):
             owner = Ownership.of_client(world.manager.store.view(), "ci")
             check_data_request(owner, "shop", msgspec.convert(body, DataRequest))
 
         check({"Services": [{"Spec": mounting}]})
+        check({"Services": [unrecorded]})
         await world.refuses("POST", plan, claim)
         await world.allow("bind:/srv/a")
         check(claim)
