@@ -36,7 +36,7 @@ _IMPORTED_ON_FIRST_USE = (
     "_colorize",
     "_suggestions",
 )
-"""What the standard library of Python 3.11 to 3.14 imports inside functions. Builds differ in which are built in."""
+"""What the standard library of Python 3.11 to 3.15 imports inside functions. Builds differ in which are built in."""
 
 
 def preload() -> None:

@@ -19,10 +19,14 @@ jobs:
       options: --privileged --init
     steps:
       # Without git, the checkout would be a source archive, and the tests that use git would be skipped.
-      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git libatomic1
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       # The runner's user owns the directory, and the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # With Debian 12's Python, the oldest that Shoal supports.
       - run: script/test --quick

@@ -34,9 +34,10 @@ def smoke_test(shoal: list[str | Path], directory: Path, **daemon: Path) -> None
         use_helper_processes(found.at("1.44"), shoal, directory)
 
 
-def test_the_newest_python_of_conda_forge() -> None:
-    python = conda("python=3.14") / "python"
-    venv = CACHE / "locked"
+@pytest.mark.parametrize("version", ["3.11", "3.15"])
+def test_the_locked_libraries_on_the_oldest_and_the_newest_python(version: str) -> None:
+    python = conda(f"python={version}") / "python"
+    venv = CACHE / f"locked-{version}"
     if not (venv / LOCKED.name).exists() or (venv / LOCKED.name).read_bytes() != LOCKED.read_bytes():
         run(python, "-m", "venv", "--clear", venv)  # with its own pip: Debian 12's does not run on this Python
         run(venv / "bin/pip", "install", "--no-compile", "--no-deps", "-r", LOCKED)
@@ -63,7 +64,7 @@ def head() -> str:
         ("3.12", "pipx", "wheel"),
         ("3.13", "uv", "git"),
         ("3.14", "pip", "git"),
-        ("3.14", "pipx", "git"),
+        ("3.15", "pipx", "git"),
         ("debian", "uv", "wheel"),
     ],
 )

@@ -17,7 +17,6 @@ DECLARED = {
     "build": PYPROJECT["build-system"]["requires"],
     "run": RUN,
     "test": RUN + PYPROJECT["project"]["optional-dependencies"]["test"],
-    "node": re.findall(r"^node_wheel=(.*)", (ROOT / "script/bootstrap").read_text(), re.MULTILINE),
 }
 
 
