@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import signal
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
@@ -47,7 +48,7 @@ def _is_of_grpc(task: asyncio.Task[Any]) -> bool:
 def _virtual_time(request: pytest.FixtureRequest) -> Iterator[None]:
     """A test's own marker `real_time` overrides its file's `virtual_time`."""
     markers = {marker.name for marker in request.node.iter_markers()}
-    is_async = asyncio.iscoroutinefunction(getattr(request, "function", None))
+    is_async = inspect.iscoroutinefunction(getattr(request, "function", None))
     if not is_async or "virtual_time" not in markers or "real_time" in markers:
         yield
         return
@@ -60,7 +61,7 @@ def _virtual_time(request: pytest.FixtureRequest) -> Iterator[None]:
 @pytest_asyncio.fixture(autouse=True)
 async def _no_task_is_left(_virtual_time: None, request: pytest.FixtureRequest) -> AsyncIterator[None]:
     """Every asyncio task has an owner, and its owner ends it."""
-    if not asyncio.iscoroutinefunction(getattr(request, "function", None)):
+    if not inspect.iscoroutinefunction(getattr(request, "function", None)):
         yield
         return
     before = asyncio.all_tasks()
