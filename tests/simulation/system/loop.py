@@ -86,7 +86,8 @@ class SystemLoop(asyncio.BaseEventLoop):
     def time(self):
         return self._now
 
-    def create_task(self, coro, *, name=None, context=None):
+    def create_task(self, coro, *, name=None, context=None, eager_start=None):
+        """No task starts eagerly, so a seed gives the same sequence on each version of Python."""
         task = _Task(coro, next(self._numbers), loop=self, name=name, context=context)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

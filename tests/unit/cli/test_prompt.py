@@ -24,7 +24,7 @@ def test_the_question_reaches_the_terminal(line):
 
 @pytest.mark.parametrize("answer", ["n\n", "\n", "yesterday\n", "\x04"])
 def test_only_a_yes_confirms(answer):
-    shown = run_on_terminal(WORDS, answer)
+    shown = run_on_terminal(["env", "PYTHON_COLORS=0", *WORDS], answer)  # the message is in a traceback
     assert "Cancelled: nothing was changed" in shown
 
 

@@ -75,8 +75,8 @@ async def test_a_directory_in_the_place_of_the_socket_is_set_aside(tmp_path: Pat
     if content:
         (path / content).touch()
     await listeners.listen(app, daemon_config.Config(hosts=(f"unix://{path}",)))
-    await app.close()
     assert path.is_socket()
+    await app.close()
     assert [found.name for found in tmp_path.glob("*/*")] == ([content] if content else [])
 
 

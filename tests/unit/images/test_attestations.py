@@ -9,7 +9,7 @@ from worker.engine.images.attestations import Attached, statements_in
 
 @pytest.mark.parametrize(
     "bad",
-    [b'{"predicate":' + b"[" * 20_000 + b"]" * 20_000 + b"}", b'{"predicateType":"\xff"}'],
+    [b'{"predicate":' + b"[" * 200_000 + b"]" * 200_000 + b"}", b'{"predicateType":"\xff"}'],
     ids=["nested", "not UTF-8"],
 )
 def test_an_undecodable_statement_is_skipped(bad):

@@ -151,6 +151,7 @@ async def test_records_of_the_last_release(app: ImageService, host: Host) -> Non
     with sqlite3.connect(host.root / "engine.db") as database:
         found = database.execute("SELECT key, value FROM record WHERE kind=?", [REFERENCES])
         rows = {key: msgspec.msgpack.decode(value) for key, value in found}
+    database.close()
     assert rows["docker.io/library/own:latest"] == {"image": OWN.id}
     assert msgspec.convert({"image": OWN.id}, ReferenceRecord) == ReferenceRecord(image=OWN.id)
 

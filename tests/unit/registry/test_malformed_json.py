@@ -20,8 +20,8 @@ from worker.engine.remotecache.gha import service_of
 from worker.engine.remotecache.importer import CacheImporter
 from worker.engine.remotecache.manifest import INLINE, read_config, steps_within
 
-DEPTH = 20_000
-"""Beyond Python's recursion limit, and within the size limits of all responses."""
+DEPTH = 200_000
+"""Beyond Python's recursion limit, which from 3.14 is the size of the stack."""
 NESTED = b'{"unknown":' + b"[" * DEPTH + b"]" * DEPTH + b"}"
 CONFIG = RegistryConfig(retry_delay_s=0.01)
 
@@ -77,7 +77,10 @@ async def test_malformed_json_in_search_response(path, body):
             await search(f"127.0.0.1:{server.port}/app", 10, {}, None, CONFIG)
 
 
-async def test_malformed_json_in_cache_service_response(registries: Registries, stack: AsyncExitStack):
+async def test_malformed_json_in_cache_service_response(registries: Registries, stack: AsyncExitStack, monkeypatch):
+    # Before Python 3.14, a response within the limit is deep enough.
+    monkeypatch.setattr("worker.engine.remotecache.ghaclient._RESPONSE_BYTES_MAX", len(NESTED))
+
     async def nested(_):
         return web.Response(body=NESTED)
 
