@@ -161,9 +161,9 @@ class Agent:
         Cancellation: controllers end, containers run on.
         """
         add_context(node_id=self._node_id)
-        # A disk that fails must not end the daemon, so opening is repeated until it works.
-        await run_supervised(self._storage.open, name="agent/storage", on_failure=OnFailure.RESTART)
         try:
+            # A disk that fails must not end the daemon, so opening is repeated until it works.
+            await run_supervised(self._storage.open, name="agent/storage", on_failure=OnFailure.RESTART)
             self._peers = await self._storage.managers()
             await self._tasks.start_up()
             if ready is not None:
