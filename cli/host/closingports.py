@@ -25,7 +25,7 @@ SETTINGS = Path("/etc/shoal/daemon.json")
 DATA_ROOT = "/var/lib/shoal"
 _JSON_OUTPUT = 1 << 4
 _NEW_NETWORK_NAMESPACE = 0x40000000
-_MODULES = "sch_ingress cls_bpf act_mirred nft_dup_ipv4 nft_dup_ipv6"
+_MODULES = "sch_ingress cls_bpf act_mirred nft_dup_ipv4 nft_dup_ipv6 nft_fwd_netdev"
 _BYPASS = f'# or set "ports-bypass-firewall": true in {SETTINGS}'
 _PROTOCOLS = {6: "tcp", 17: "udp", 132: "sctp"}
 _MESH_SETS = ("ports", "ports_refused", "address_ports", "address_ports_refused")
@@ -196,6 +196,7 @@ def _has_modules() -> bool:
         f'table {family} probe {{ chain copy {{ dup to {address} device "lo"; }}; }}'
         for family, address in loopbacks.items()
     )
+    copies += '\ntable netdev probe { chain forward { fwd to "lo"; }; }'
     redirect = (
         "tc qdisc add dev lo clsact && "
         "tc filter add dev lo egress bpf bytecode '1,6 0 0 0' action mirred ingress redirect dev lo"

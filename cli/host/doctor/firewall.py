@@ -108,8 +108,8 @@ def diagnose_published_ports(own: Sequence[NodeFirewall], nodes: Sequence[NodeFi
         yield fault(
             "ports",
             f"published ports are closed to other machines, because the kernel has refused a rule: {error}",
-            "load the modules sch_ingress, cls_bpf, act_mirred, nft_dup_ipv4 and nft_dup_ipv6. To open all published "
-            'ports whatever the firewall allows, set "ports-bypass-firewall": true in daemon.json',
+            "load the modules sch_ingress, cls_bpf, act_mirred, nft_dup_ipv4, nft_dup_ipv6 and nft_fwd_netdev. To open "
+            'all published ports whatever the firewall allows, set "ports-bypass-firewall": true in daemon.json',
         )
     for text in describe_errors(nodes):
         yield warning("ports", text, "run shoal doctor there")

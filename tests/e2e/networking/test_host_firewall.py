@@ -155,10 +155,11 @@ def test_removed_rules_and_filters_are_restored(site):
     site.admin(FIREWALLS["nftables"].turn_on)
     site.allow("nftables", [PROGRAM, CONTAINER])
     site.expect(site.only(PROGRAM, CONTAINER))
-    table = next(line for line in site.admin("nft list tables").splitlines() if line.endswith("_firewall"))
-    for damage in (f"nft flush {table}", f"nft delete {table}"):
-        site.admin(damage)
-        site.expect(site.only(PROGRAM, CONTAINER))
+    name = next(word for word in site.admin("nft list tables").split() if word.endswith("_firewall"))
+    for family in ("ip", "netdev"):
+        for damage in ("flush", "delete"):
+            site.admin(f"nft {damage} table {family} {name}")
+            site.expect(site.only(PROGRAM, CONTAINER))
     site.shell("m1", "tc", "qdisc", "del", "dev", "lo", "clsact")
     site.expect(site.only(PROGRAM, CONTAINER))
 

@@ -131,15 +131,14 @@ class Gate:
         return time.monotonic() - self._absent_since_s < LINGER_S
 
     async def _remove(self) -> None:
-        await self._nft.run("\n".join(await self._commands_to_remove(rules.FAMILIES)))
+        await self._nft.run("\n".join(await self._commands_to_remove()))
         await self._pool.run(returnpath.remove, self._owner)
         self._is_active, self._written, self.outside, self.error = False, None, {}, ""
 
-    async def _commands_to_remove(self, families: Iterable[Family]) -> list[str]:
-        """Only for existing tables, because a kernel may lack IPv6."""
+    async def _commands_to_remove(self) -> list[str]:
+        """Only for existing tables, because a kernel may lack a family."""
         present = (await self._nft.run("list tables")).splitlines()
-        tables = (f"table {family.word} {self.table}" for family in families)
-        return [f"delete {table}" for table in tables if table in present]
+        return [f"delete {table}" for table in present if table.endswith(f" {self.table}")]
 
     async def _read_ports(self) -> set[HostPort]:
         try:
@@ -153,6 +152,8 @@ class Gate:
         generation = await self._pool.run(nftelements.read_generation)
         if generation != self._verified:
             tables = [f"{family.word} {self.table}" for family in self._written]
+            if not self.error:
+                tables.append(f"netdev {self.table}")
             if not await self._pool.run(is_as_written, self._render(self._written), *tables):
                 return False
             self._verified = generation
@@ -198,7 +199,7 @@ class Gate:
         return True
 
     async def _replace_tables(self, wanted: dict[Family, frozenset[Element]]) -> None:
-        removals = await self._commands_to_remove(family for family in rules.FAMILIES if family not in wanted)
+        removals = await self._commands_to_remove()
         try:
             await self._nft.run("\n".join((*removals, self._render(wanted))))
         except Internal as error:
@@ -208,11 +209,11 @@ class Gate:
             await self._nft.run("\n".join((*removals, self._render(wanted))))
 
     def _render(self, tables: dict[Family, frozenset[Element]]) -> str:
-        return "\n".join(
-            f"{gaterules.render_table(self.table, family, can_return=not self.error)}\n"
-            + rules.add(self.table, family, elements)
-            for family, elements in tables.items()
-        )
+        commands = [] if self.error else [gaterules.render_fragment_table(self.table)]
+        for family, elements in tables.items():
+            commands.append(gaterules.render_table(self.table, family, can_return=not self.error))
+            commands.append(rules.add(self.table, family, elements))
+        return "\n".join(commands)
 
     def _set_error(self, error: str) -> None:
         """The rules depend on it."""

@@ -132,11 +132,27 @@ def _render_detour(family: Family) -> Iterator[str]:
     # A stored or redirected flow has the label only if another program's NAT rule came before `hold`.
     admit = ["ct status confirmed,dnat accept", f"ct label {LABEL} goto copy"]
     yield render_chain("admit", f"type filter hook input priority {ADMIT_PRIORITY}; policy accept;", admit)
-    if family is IPV4:
-        # The kernel sets "don't fragment" on each copy. A large datagram would then not fit into an overlay network.
-        flag = f"meta mark & {~_INDEX_MASK & 0xFFFFFFFF:#x} == {_COPY | _MAY_FRAGMENT:#x}"
-        restore = [f'oif "lo" {flag} ip frag-off set 0 meta mark set meta mark ^ {_MAY_FRAGMENT:#x}']
-        yield render_chain("restore", "type filter hook output priority -450; policy accept;", restore)
+
+
+def render_fragment_table(table: str) -> str:
+    """The table of the netdev family, as one transaction that replaces the old table.
+
+    The kernel sets "don't fragment" on each copy. A large datagram would then not fit into an overlay network. Recent
+    kernels ignore a change of that flag in all hooks but ingress. So the copy of a packet that lacked the flag has a
+    mark that no return filter matches. It arrives on the loopback interface, and is sent there again without the flag.
+    """
+    is_flagged = f"meta mark & {~_INDEX_MASK & 0xFFFFFFFF:#x} == {_COPY | _MAY_FRAGMENT:#x}"
+    clear = "ip frag-off set ip frag-off & 0xbfff"  # a large copy arrives in fragments, which keep their offsets
+    restore = f'{is_flagged} {clear} meta mark set meta mark ^ {_MAY_FRAGMENT:#x} fwd to "lo"'
+    return "\n".join(
+        (
+            f"add table netdev {table}",
+            f"delete table netdev {table}",
+            f"table netdev {table} {{",
+            render_chain("restore", 'type filter hook ingress device "lo" priority -450; policy accept;', [restore]),
+            "}",
+        )
+    )
 
 
 def _copy_rules(family: Family) -> Iterator[str]:
