@@ -6,7 +6,6 @@ import json
 import os
 import shlex
 import subprocess
-import sys
 from collections.abc import Mapping, Sequence
 
 from lab.cluster.cluster import Cluster, Done, hosts, wait_answers
@@ -67,7 +66,8 @@ class ComposeCluster(Cluster):
             self._program = [str(COMPOSE_2)]  # compose 2 also runs as a program without the docker CLI
             self._environment.pop("DOCKER_API_VERSION", None)
         else:
-            self._program = [sys.executable, str(COMPOSE / "usr/bin/docker-compose")]
+            # Debian's package needs Debian's Python: it imports modules that Python 3.13 has removed.
+            self._program = ["/usr/bin/python3", str(COMPOSE / "usr/bin/docker-compose")]
             self._environment |= {
                 "COMPOSE_API_VERSION": "1.24",
                 "COMPOSE_DOCKER_CLI_BUILD": "0",
