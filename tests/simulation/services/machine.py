@@ -17,6 +17,7 @@ from api.types.swarm import ServiceSpec
 from manager.store.memory import Change
 from tests.simulation.services import specs
 from tests.simulation.services.oracle import (
+    MINUTE_NS,
     UNDER_WAY,
     Oracle,
     Record,
@@ -362,6 +363,8 @@ class Swarm(RuleBasedStateMachine):
             return
         witnesses = {(task.slot, task.meta.created_at) for task in tasks}
         record.homes = {slot: home for slot, home in record.homes.items() if (slot, home[0]) in witnesses}
+        # Without the state, only the time of the last change tells which runs are over. The clock may have gone back.
+        record.times = [time for time in record.times if time * MINUTE_NS <= service.meta.updated_at]
         record.schedule_since = self.oracle.now
         record.awaits_command = False
         self.world.drop_state(name)

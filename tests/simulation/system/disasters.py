@@ -142,6 +142,13 @@ async def _restore(user, rng):
             await user.end_fault(name)
         await world.sleep(20)
     command = await world.shoal(*words)
+    if needed := re.findall(r"so they need (\d+) nodes", command.output):  # the user does what the message says
+        while len(world.hosts) < max(map(int, needed)):
+            name = f"w{len(world.workers()) + 1}"
+            world.note(f"# {name} joins")
+            await world.add_host(name)
+        await world.sleep(5)
+        command = await world.shoal(*words)
     # It may fail only for single services: their data has no backup, or their build crashes.
     if command.status != 0:
         user.require("these services do not run" in command.output, GUARANTEE, f"the restore failed:\n{command.output}")

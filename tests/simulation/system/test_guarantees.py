@@ -80,6 +80,9 @@ DISASTERS = {
     "a rename after the last backup of the volume": (
         "--seed 17 --steps back_up:1 back_up_site:1 rename_service:73085434 lose_all_hosts:2 rollback:1"
     ),
+    "fewer new hosts than replicas with their own copies": (
+        "--seed 3082601 --steps rollback:17323949 check_default_backups:601580224 lose_all_hosts:1064994465"
+    ),
 }
 
 
