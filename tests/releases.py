@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import zlib
 from pathlib import Path
 from typing import NamedTuple
 
@@ -12,6 +13,7 @@ import pytest
 from daemon.version import run_git
 from lab.lab import Lab
 from lab.paths import ROOT
+from tests.support.downloads import cached
 
 START = "import sys; from daemon.main import main; sys.exit(main(sys.argv[1:]))"
 
@@ -67,7 +69,21 @@ def unpack(release: Release, tree: Path) -> list[str]:
     require(release)
     archive = subprocess.run(["git", "-C", str(ROOT), "archive", release.commit], stdout=subprocess.PIPE, check=True)
     subprocess.run(["tar", "-x", "-C", str(tree), "--exclude=tests"], input=archive.stdout, check=True)
-    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", START]
+    # 0.1.0 needs functions that some builds of Python lack.
+    python = str(_debian_python()) if release.version == "0.1.0" else sys.executable
+    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={tree}", python, "-P", "-c", START]
+
+
+def _debian_python() -> Path:
+    """A virtual environment of the distribution's Python, with the locked libraries."""
+    locked = ROOT / "requirements/test.txt"  # has pyroute2, which 0.1.0 needs
+
+    def install(root: Path, _: Path) -> None:
+        subprocess.run(["/usr/bin/python3", "-m", "venv", "--without-pip", root], check=True)
+        pip = [sys.executable, "-m", "pip", "--python", root / "bin/python", "--disable-pip-version-check"]
+        subprocess.run([*pip, "install", "-q", "--require-hashes", "-r", locked], check=True)
+
+    return cached(f"debian-python-{zlib.crc32(locked.read_bytes()):08x}", install) / "bin/python"
 
 
 def client_prefix(tree: Path) -> list[str]:
