@@ -164,7 +164,7 @@ def test_services_on_different_networks_do_not_reach_each_other(lab: Lab) -> Non
         and lab.run(node, "nsenter", "-t", str(pid), "-n", sys.executable, "-IS", "-c", CONNECT, address).returncode
         == 0
     }
-    assert reached == {("one", "one"), ("two", "two"), ("published", "published")}
+    assert reached == {("one", "one"), ("two", "two")}  # the ingress network does not connect tasks
     assert all(wait_served(lab, node, f"{name}.test") for node in NODES for name in ("one", "two"))
     assert fetch(lab, "w1", "http://m1:8080/")
 

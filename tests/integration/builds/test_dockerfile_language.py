@@ -235,7 +235,8 @@ def test_a_build_requests_data_from_the_clients_session() -> None:
         ("linux/amd64", "amd64", "linux/amd64"),
     ]
     assert len({*map(str, (image["rootfs"] for image in made.values()))}) == 1, "the stage of the tool was built once"
-    assert sorted(name.partition("]")[0] for name, _, _ in seen["platforms"]["steps"]) == [
+    # The platform that announces a common step shows it as cached if the other one is faster (tests/FAULTS.md).
+    assert sorted(name.partition("]")[0] for name, _, end in seen["platforms"]["steps"] if end != "cached") == [
         "[linux/amd64 stage-1 1/1", "[linux/amd64 tool 1/2", "[linux/amd64 tool 2/2", "[linux/arm/v7 stage-1 1/1",
     ]  # fmt: skip
     assert "can't run programs for linux/s390x: install an emulator" in seen["foreign"]["error"][0]
