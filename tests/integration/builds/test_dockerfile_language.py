@@ -260,5 +260,5 @@ def test_concurrent_builds_share_their_steps(images: Api) -> None:
     steps = "FROM busybox\nRUN cat /proc/sys/kernel/random/uuid >/id; sleep 0.3\nRUN cat /id"
     with ThreadPoolExecutor(3) as threads:
         said = list(threads.map(lambda name: build(images, steps, t=name), ("one", "two", "three")))
-    assert sum("Using cache" in text for text in said) == 2
+    assert sum(text.count("Using cache") for text in said) == 4, "each step runs once, in any of the builds"
     assert len({images.ok("GET", f"/images/{name}/json")["Id"] for name in ("one", "two", "three")}) == 1
