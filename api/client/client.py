@@ -104,7 +104,8 @@ class Client:
         if (response := self._take_ahead(request)) is None:
             with self._use_connection() as connection:
                 connection.request(*request)
-                response = read_response(connection.getresponse())
+                with connection.getresponse() as received:
+                    response = read_response(received)
         if response.status >= 300:
             raise error_of(*response)
         return response.content
@@ -207,8 +208,8 @@ class Client:
         with self._translate_connection_errors(), contextlib.closing(self.connect(self.timeout_s)) as connection:
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # the response says why
                 connection.request("POST", self._build_url(path, query), pieces, headers, encode_chunked=True)
-            response = connection.getresponse()
-            content = response.read()
+            with connection.getresponse() as response:
+                content = response.read()
         if response.status >= 300:
             raise error_of(response.status, response.getheader(KIND_HEADER), content)
         return content

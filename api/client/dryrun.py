@@ -88,8 +88,8 @@ class DryRun:
         try:
             with contextlib.closing(self._client.connect(self._client.timeout_s)) as connection:
                 connection.request(handler.command, handler.path, headers=headers)
-                response = connection.getresponse()
-                body = response.read()
+                with connection.getresponse() as response:
+                    body = response.read()
         except (OSError, HTTPException) as error:
             message = f"cannot reach the daemon at {self._client.target.name}: {error}"
             _reply(handler, HTTPStatus.BAD_GATEWAY, {"message": message})

@@ -47,9 +47,9 @@ def exchange(connection: http.client.HTTPConnection, requests: Sequence[Request]
     connection.sock.sendall(b"".join(messages))
     source = cast(socket.socket, _SharedReader(_Stream(connection.sock)))
     for request in requests[: len(messages)]:
-        response = http.client.HTTPResponse(source, method=request.method)
-        response.begin()
-        result = read_response(response)
+        with http.client.HTTPResponse(source, method=request.method) as response:
+            response.begin()
+            result = read_response(response)
         if response.will_close:
             connection.close()
         yield result

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import http.client
+import socket
 from functools import partial
 from types import SimpleNamespace
 
@@ -119,3 +121,14 @@ async def test_the_reads_behind_a_failure_are_made_again(daemon, name):
             assert daemon.seen[-1] == "b"
 
     await asyncio.to_thread(run)
+
+
+def test_a_response_that_never_arrives_is_closed():
+    """Otherwise the garbage collector may close its stream first, and Python 3.13 and later print that error."""
+    connection = http.client.HTTPConnection("shoald")
+    connection.sock, silent = socket.socketpair()
+    connection.sock.settimeout(0.01)
+    with connection.sock, silent, pytest.raises(TimeoutError) as raised:
+        list(pipeline.exchange(connection, [pipeline.Request("GET", "/", None, {})]))
+    (response,) = (entry.locals["response"] for entry in raised.traceback if entry.name == "exchange")
+    assert response.closed
