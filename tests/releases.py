@@ -80,7 +80,7 @@ def _debian_python() -> Path:
 
     def install(root: Path, _: Path) -> None:
         subprocess.run(["/usr/bin/python3", "-m", "venv", "--without-pip", root], check=True)
-        pip = [sys.executable, "-m", "pip", "--python", root / "bin/python", "--disable-pip-version-check"]
+        pip = [sys.executable, "-m", "pip", "--python", f"{root}/bin/python", "--disable-pip-version-check"]
         subprocess.run([*pip, "install", "-q", "--require-hashes", "-r", locked], check=True)
 
     return cached(f"debian-python-{zlib.crc32(locked.read_bytes()):08x}", install) / "bin/python"

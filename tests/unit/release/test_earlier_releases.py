@@ -18,7 +18,7 @@ def release(tmp_path):
     commit = "git -c user.name=test -c user.email=test@example.test -c commit.gpgsign=false commit -qam"
     script = f"git init -q && echo old >file && git add file && {commit} Old && echo new >file && {commit} New"
     subprocess.run(script, shell=True, cwd=tmp_path / "full", check=True)
-    return releases.Release(run_git(tmp_path / "full", "rev-parse", "--short", "HEAD~"), "0.1.0", 0)
+    return releases.Release(run_git(tmp_path / "full", "rev-parse", "--short", "HEAD~"), "0.2.0", 0)
 
 
 def test_a_full_clone_unpacks_the_release(release, tmp_path, monkeypatch):
@@ -39,5 +39,5 @@ def test_a_checkout_without_the_release_commit_skips_the_test(release, tmp_path,
     if checkout.endswith("without git"):
         monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(releases, "ROOT", tmp_path / "copy")
-    with pytest.raises(pytest.skip.Exception, match=r"needs release 0\.1\.0"):
+    with pytest.raises(pytest.skip.Exception, match=r"needs release 0\.2\.0"):
         releases.unpack(release, tmp_path)
