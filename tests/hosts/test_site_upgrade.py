@@ -55,7 +55,10 @@ configs:
   app: {file: app.py}
   postgres: {file: postgres.sh}
 """
-CONTAINERS = "docker ps -q | xargs -r docker inspect --format '{{.Name}} {{.Id}} {{.State.StartedAt}}'"
+CONTAINERS = """\
+export DOCKER_HOST=unix:///run/shoal/shoal.sock
+docker ps -q | xargs -r docker inspect --format '{{.Name}} {{.Id}} {{.State.StartedAt}}'
+"""
 
 
 def write_project(directory):
