@@ -87,7 +87,7 @@ class SystemLoop(asyncio.BaseEventLoop):
         return self._now
 
     def create_task(self, coro, *, name=None, context=None, eager_start=None):
-        """No task starts eagerly, so a seed gives the same sequence on each version of Python."""
+        """Ignores `eager_start`, which aiohttp passes: a callback runs only after the loop has checked its process."""
         task = _Task(coro, next(self._numbers), loop=self, name=name, context=context)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
