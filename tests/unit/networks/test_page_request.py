@@ -107,7 +107,7 @@ async def test_statuses(monkeypatch, response, status):
     assert (await ask(response))[0] == status
 
 
-@pytest.mark.skipif(not NODE.exists(), reason="needs Node.js, which script/bootstrap --test unpacks")
+@pytest.mark.skipif(not NODE.exists(), reason="needs Node.js 26 on PATH during script/bootstrap --test")
 async def test_a_server_of_http2_responds_and_a_closed_port_gives_502():
     server = await asyncio.create_subprocess_exec(NODE, "-e", HTTP2_SERVER, stdout=asyncio.subprocess.PIPE)
     try:
