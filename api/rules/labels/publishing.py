@@ -128,8 +128,9 @@ def resolve_addresses(value: str, of_interface: Callable[[str], Sequence[str]]) 
 
 
 def is_on_localhost(labels: Mapping[str, str], port: int) -> bool:
-    """Whether its label names 127.0.0.1, as for a service behind a web server of the host."""
-    return not {"lo", LOCALHOST}.isdisjoint(split_words(values_by_port(labels).get(port, "")))
+    """Whether its label includes 127.0.0.1: as for a service behind a web server of the host, or among all IPv4
+    addresses."""
+    return not {"lo", LOCALHOST, "0.0.0.0"}.isdisjoint(split_words(values_by_port(labels).get(port, "")))
 
 
 def choose_ports_to_try(labels: Mapping[str, str], ports: Iterable[PortConfig]) -> list[int]:

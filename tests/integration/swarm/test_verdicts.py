@@ -44,14 +44,15 @@ def test_a_migration_with_an_open_port_finishes_and_a_version_that_only_logs_doe
     assert "failed, rolled back" in project.deploy("data", status=1)
 
 
-def test_a_port_on_localhost_is_tried_too(api, tmp_path):
+@pytest.mark.parametrize(("address", "served", "closed"), [("127.0.0.1", 8095, 8096), ("0.0.0.0", 8093, 8094)])
+def test_a_port_with_an_address_is_tried_too(api, tmp_path, address, served, closed):
     project = Project(api, tmp_path)
-    ports = '["127.0.0.1:8095:80", "127.0.0.1:8096:81"]'
+    ports = f'["{address}:{served}:80", "{address}:{closed}:81"]'
     project.write(
         {"compose.yaml": f"services: {{web: {{image: busybox, command: httpd -f, init: true, ports: {ports}}}}}"}
     )
-    output = project.deploy("local")
-    assert ("port 8095/tcp refuses" in output, "port 8096/tcp refuses" in output) == (False, True)
+    output = project.deploy(f"local{served}")
+    assert (f"port {served}/tcp refuses" in output, f"port {closed}/tcp refuses" in output) == (False, True)
 
 
 WITH_A_DECLARED_PORT = """

@@ -89,6 +89,7 @@ class Service:
     shares_volumes: bool = False
     port: int = 0
     """It is published."""
+    port_address: str = ""
     memory: int = 0
     """Reserved bytes."""
     has_time_zone: bool = False
@@ -212,6 +213,8 @@ class Service:
             entry["restart"] = self.restart
         if self.port:
             entry["ports"] = [{"mode": "ingress", "target": 80, "published": str(self.port), "protocol": "tcp"}]
+            if self.port_address:
+                entry["ports"][0]["host_ip"] = self.port_address
         if self.memory:
             deploy["resources"] = {"reservations": {"memory": str(self.memory)}}
         if self.node:

@@ -400,6 +400,16 @@ async def a_published_port_that_refuses_is_rolled_back(user):
 
 
 @case
+async def a_port_on_all_ipv4_addresses_is_checked_like_one_without_an_address(user):
+    web = replace(PUBLISHED, port_address="0.0.0.0")
+    await start_with(user, web)
+    await deploy(user, replace(web, setting=2))
+    output = await deploy(user, replace(web, setting=3, fails=visitors.WITH_500), status=1)
+    assert "port 8080/tcp worked before it" in output, output
+    assert serving_settings(user.world, WEB) == {"2"}
+
+
+@case
 async def a_page_that_becomes_an_error_is_rolled_back_and_a_login_is_not(user):
     web = replace(WEB, check_interval="1s")
     await start_with(user, web)

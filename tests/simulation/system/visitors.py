@@ -13,6 +13,8 @@ import time
 from functools import partial
 from urllib.parse import urljoin, urlsplit
 
+from tests.simulation.system.loop import current_process
+
 WITH_500 = "with 500"
 WITH_404 = "with 404"
 WITH_401 = "with 401"
@@ -50,16 +52,17 @@ def routes(world, host, cluster, changing_tasks):
     except ImportError:
         return []
 
+    def host_at(address):
+        return current_process().computer if address == "127.0.0.1" else world.network.node_at(address)
+
     async def fetch_head(address, url, cookies=""):
         if (port := urlsplit(url).port) is not None:
-            return connections.ResponseHead(request_port(world, world.network.node_at(address), port))
+            return connections.ResponseHead(request_port(world, host_at(address), port))
         status = request(world, world.network.node_at(address), url)
         return connections.ResponseHead(await delay(status), locate(status, url))
 
     async def accepts(address, port):
-        return any(
-            accepts_at(container, 80) for container in _find_published(world, world.network.node_at(address), port)
-        )
+        return any(accepts_at(container, 80) for container in _find_published(world, host_at(address), port))
 
     async def no_listeners():
         return []
@@ -126,7 +129,11 @@ def request_port(world, host, port):
 
 
 def _find_published(world, host, port):
-    services = [found for found in host.networks.services.values() if any(one.published == port for one in found.ports)]
+    services = [
+        found
+        for found in host.networks.services.values()
+        if any(one.published == port for one in [*found.ports, *found.placed])
+    ]
     return [container for service in services for container in _find_backends(world, service)]
 
 

@@ -63,3 +63,12 @@ def test_labels_of_a_node_stand_for_their_values() -> None:
     assert publishing.labels_on_node(labels, {})["shoal.publish.8080"] == "eth1"
     found = publishing.resolve_addresses("2001:DB8::0005,eth1", {"eth1": ["192.0.2.1"]}.__getitem__)
     assert found == ("2001:db8::5", "192.0.2.1")
+
+
+@pytest.mark.parametrize(
+    ("value", "is_tried"),
+    [("0.0.0.0", True), ("0.0.0.0,::", True), ("127.0.0.1", True), ("lo", True), ("10.0.0.5", False), ("::", False)],
+)
+def test_a_deployment_tries_the_ports_that_a_manager_reaches(value: str, is_tried: bool) -> None:
+    ports = [PortConfig(target_port=80, published_port=8080, protocol="tcp")]
+    assert publishing.choose_ports_to_try({"shoal.publish.8080": value}, ports) == ([8080] if is_tried else [])
