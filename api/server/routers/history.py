@@ -1,4 +1,4 @@
-"""Endpoints for what has happened in the swarm (docs/reference/endpoints.md)."""
+"""Endpoints for what has happened in the swarm (api/server/ENDPOINTS.md)."""
 
 from __future__ import annotations
 
