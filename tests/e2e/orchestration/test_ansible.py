@@ -25,7 +25,7 @@ def lab():
 
 
 def test_a_playbook_forms_a_swarm_deploys_and_tears_down(lab):
-    packages = programs.pypi("ansible==12.3.0")
+    packages = programs.pypi("ansible==15.1.0")
 
     def play(host, tag, **variables):
         """Returns how many tasks have changed something."""
