@@ -63,13 +63,12 @@ async def controller(
 ) -> AsyncIterator[NetworkController]:
     records = Records(root / "engine.db")
     await records.open()
-    made = NetworkController(records, root / "run", root / "data", heard or EventRecorder(), config)
-    await made.start_up()
-    try:
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(records.close)  # also if the start refuses the configuration
+        made = NetworkController(records, root / "run", root / "data", heard or EventRecorder(), config)
+        await made.start_up()
+        stack.push_async_callback(made.close)
         yield made
-    finally:
-        await made.close()
-        await records.close()
 
 
 def request(root: Path, name: str, mode: str = "default", **more: object) -> NetworkRequest:
