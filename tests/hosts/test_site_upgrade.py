@@ -1,4 +1,4 @@
-"""A whole site of the last release's package is upgraded under load, with only the steps of the changelog."""
+"""A whole site of the last release's package is upgraded under load with the changelog's steps, and can go back."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from daemon import VERSION
 from tests import releases
 from tests.hosts.rented import RentedSite
-from tests.hosts.site import ADDRESSES, LONG_S
+from tests.hosts.site import ADDRESSES, LONG_S, SITE
 from tests.site import images, results
 from tests.site.client import Client
 from tests.site.deployment import STACK
@@ -55,6 +55,17 @@ configs:
   app: {file: app.py}
   postgres: {file: postgres.sh}
 """
+FILES = """
+  files:
+    image: busybox
+    init: true
+    command: httpd -f -h /etc
+    ports: ["8080:80"]
+    volumes: ["uploads:/uploads"]
+    deploy:
+      labels: {}
+volumes: {uploads: {}}
+"""
 CONTAINERS = """\
 export DOCKER_HOST=unix:///run/shoal/shoal.sock
 docker ps -q | xargs -r docker inspect --format '{{.Name}} {{.Id}} {{.State.StartedAt}}'
@@ -75,6 +86,19 @@ def write_project(directory):
     for path, text in private.items():
         path.write_text(text)
     return list(private)
+
+
+def prepare_repository(laptop):
+    """Returns the options of `shoal site set` for a directory on the host c."""
+    host_key = laptop.run("ssh-keygen", "-F", ADDRESSES["c"], "-f", "known").splitlines()[1]
+    credentials = f"RESTIC_PASSWORD=secret\nSSH_KNOWN_HOSTS={host_key}\n{(laptop.directory / 'key').read_text()}"
+    (laptop.directory / "backup.env").write_text(credentials)
+    repository = f"sftp:ann@{ADDRESSES['c']}:/home/ann/backups"
+    return "--repository", repository, "--credentials=backup.env", "--key-file=site.key", "--yes"
+
+
+def list_containers(site):
+    return {line for name in ADDRESSES for line in site.shell(name, CONTAINERS).splitlines()}
 
 
 @contextlib.contextmanager
@@ -110,16 +134,9 @@ def test_an_upgrade_fails_no_request_and_restarts_no_task(package, old_package, 
         def read(*words):
             return laptop.run("sh", "-c", '"$@" 2>/dev/null', "-", SHOAL, *words).strip()
 
-        def list_containers():
-            return {line for name in ADDRESSES for line in site.shell(name, CONTAINERS).splitlines()}
-
         for address in ADDRESSES.values():
             old("node", "add", f"ann@{address}", "--manager", "--package", str(old_package), "--yes")
-        host_key = laptop.run("ssh-keygen", "-F", ADDRESSES["c"], "-f", "known").splitlines()[1]
-        credentials = f"RESTIC_PASSWORD=secret\nSSH_KNOWN_HOSTS={host_key}\n{(laptop.directory / 'key').read_text()}"
-        (laptop.directory / "backup.env").write_text(credentials)
-        repository = f"sftp:ann@{ADDRESSES['c']}:/home/ann/backups"
-        old("site", "set", "--repository", repository, "--credentials=backup.env", "--key-file=site.key", "--yes")
+        old("site", "set", *prepare_repository(laptop))
         private = write_project(laptop.directory / "shop")
         old("env", "import", *file)
         for path in private:
@@ -128,7 +145,7 @@ def test_an_upgrade_fails_no_request_and_restarts_no_task(package, old_package, 
         old("exec", "shop_files", "--", "sh", "-c", "echo photo >/uploads/first")
         old("volume", "backup", "shop_db")
         until(lambda: {site.get(name) for name in ADDRESSES} == {"200"}, what="the route")
-        before = list_containers()
+        before = list_containers(site)
         assert len(before) == 5
 
         with writing_rows(site) as clients, site.without_failed_requests(*ADDRESSES):
@@ -142,7 +159,7 @@ def test_an_upgrade_fails_no_request_and_restarts_no_task(package, old_package, 
             old("deploy", *file)
             new("site", "backup")
             new("status")
-        assert list_containers() == before
+        assert list_containers(site) == before
 
         requests = [request for client in clients for request in client.completed()]
         query = ("psql", "--host=/tmp", "--dbname=postgres", "-At", "--command=SELECT id FROM entries")
@@ -163,3 +180,60 @@ def test_an_upgrade_fails_no_request_and_restarts_no_task(package, old_package, 
         oldest = min(snapshots, key=lambda snapshot: snapshot["Time"])
         new("volume", "restore", "shop_db", "--snapshot", oldest["ID"], "--replace", "--yes")
         assert read("exec", "shop_db", "--", *query) == ""
+
+
+def test_the_guide_leads_back_to_the_last_release(package, old_package, tmp_path):
+    """The steps of "Go back" in docs/guides/upgrading.md, for hosts that this release has set up."""
+    (tree := tmp_path / "release").mkdir()
+    old_client = releases.unpack(releases.RELEASES[0], tree)
+    with contextlib.ExitStack() as stack:
+        site = RentedSite(stack, tmp_path)
+        laptop = site.laptop
+
+        def old(*words):
+            print(text := laptop.run(*old_client, *words, timeout_s=LONG_S))
+            return text
+
+        def new(*words):
+            print(text := laptop.shoal(*words, timeout_s=LONG_S))
+            return text
+
+        def count_downgraded_nodes():
+            nodes = laptop.run("sh", "-c", "docker node ls --format='{{.Status}} {{.EngineVersion}}' || true")
+            return nodes.count(f"Ready {releases.RELEASES[0].version}")
+
+        def list_open_hosts():
+            curl = 'curl -fs -o /dev/null -m 3 "http://$0:8080/hostname" && echo open || true'
+            return [name for name, address in ADDRESSES.items() if laptop.run("sh", "-c", curl, address)]
+
+        for address in ADDRESSES.values():
+            site.node("add", f"ann@{address}", "--manager", "--package", str(package))
+        new("site", "set", *prepare_repository(laptop))
+        compose = laptop.directory / "compose.yaml"
+        compose.write_text(SITE + FILES)
+        new("deploy", "shop")
+        new("exec", "shop_files", "--", "sh", "-c", "echo photo >/uploads/first")
+        new("site", "backup")
+        until(lambda: {site.get(name) for name in ADDRESSES} == {"200"}, what="the route")
+        assert list_open_hosts() == []
+
+        compose.write_text(SITE + FILES.replace("labels: {}", 'labels: {shoal.backup: "@daily"}'))
+        new("deploy", "shop")
+        before = list_containers(site)
+        with site.without_failed_requests(*ADDRESSES):
+            for count, (name, address) in enumerate(ADDRESSES.items(), 1):
+                copy = f'ssh ann@{address} "sudo tee /var/local/shoal.deb >/dev/null" <"$0"'
+                laptop.run("sh", "-c", copy, str(old_package))
+                site.shell(name, "apt-get install -y --allow-downgrades /var/local/shoal.deb")
+                until(lambda count=count: count_downgraded_nodes() == count, what=f"the last release on {name}")
+        assert list_containers(site) == before
+        with site.restarting():
+            assert "rebooted 3 of 3" in site.node("reboot", "--timeout=300")
+        until(lambda: list_open_hosts() == [*ADDRESSES], what="ports that bypass the firewall")
+
+        old("deploy", "shop")
+        old("exec", "shop_files", "--", "rm", "/uploads/first")
+        old("volume", "restore", "shop_files", "--replace", "--yes")
+        assert "photo" in old("exec", "shop_files", "--", "cat", "/uploads/first")
+        old("volume", "backup", "shop_files")
+        old("site", "backup")
