@@ -80,9 +80,6 @@ DISASTERS = {
     "a rename after the last backup of the volume": (
         "--seed 17 --steps back_up:1 back_up_site:1 rename_service:73085434 lose_all_hosts:2 rollback:1"
     ),
-    "fewer new hosts than replicas with their own copies": (
-        "--seed 3082601 --steps rollback:17323949 check_default_backups:601580224 lose_all_hosts:1064994465"
-    ),
 }
 
 
@@ -115,6 +112,14 @@ def test_the_site_returns_after_the_loss_of_all_hosts(words):
     done = simulate(*words.split(), "--output")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "restored shop_dbdata on" in done.stdout
+
+
+def test_replicas_with_their_own_copies_return_once_each_has_a_new_host():
+    steps = ["rollback:17323949", "check_default_backups:601580224", "lose_all_hosts:1064994465"]
+    done = simulate("--seed=3082601", "--steps", *steps, "--output")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "5 replicas have their own copy of it, so they need 5 nodes" in done.stdout
+    assert done.stdout.count("| restored shop_uploads on") == 5
 
 
 @pytest.fixture(scope="module")
