@@ -17,17 +17,21 @@ class Thing(msgspec.Struct):
     text: str
 
 
+async def limit_pages(records: Records, count: int) -> None:
+    """The cursor must end in the database's thread. Elsewhere, its end can clear the error of a concurrent write."""
+    await records._pool.run(lambda: records._writer.db.execute(f"PRAGMA max_page_count = {count}").close())
+
+
 async def test_a_full_disk_is_named_and_the_records_go_on_when_there_is_room_again(tmp_path: Path) -> None:
     records = Records(tmp_path / "engine.db")
     await records.open()
-    database = records._writer.db
     try:
         await records.write(Put("things", "before", Thing("x")))
-        await records._pool.run(database.execute, "PRAGMA max_page_count = 4")
+        await limit_pages(records, 4)
         with pytest.raises(Internal, match="no space left on"):
             await records.write(Put("things", "small", Thing("y")), Put("things", "large", Thing("z" * 100_000)))
         assert set(await records.all("things", Thing)) == {"before"}
-        await records._pool.run(database.execute, "PRAGMA max_page_count = 1000")
+        await limit_pages(records, 1000)
         await records.write(Put("things", "small", Thing("y")))
         assert set(await records.all("things", Thing)) == {"before", "small"}
     finally:
@@ -40,7 +44,7 @@ async def test_pending_changes_are_written_when_the_disk_has_room_again(tmp_path
     records = Records(tmp_path / "data/engine.db", spare=spare)
     await records.open()
     await records.write(Put("things", "gone", Thing("x")), Put("things", "changed", Thing("x")))
-    await records._pool.run(records._writer.db.execute, "PRAGMA max_page_count = 1")
+    await limit_pages(records, 1)
     await records.write(Put("things", "changed", Thing("y" * 100_000)), happened=True)
     await records.write(Delete("things", "gone"), Put("things", "more", Thing("y" * 100_000)), happened=True)
     with pytest.raises(Internal, match="no space left on"):
@@ -51,7 +55,7 @@ async def test_pending_changes_are_written_when_the_disk_has_room_again(tmp_path
     await killed.open()
     assert set(await killed.all("things", Thing)) == {"gone", "changed"}
     await killed.close()
-    await records._pool.run(records._writer.db.execute, "PRAGMA max_page_count = 1000")
+    await limit_pages(records, 1000)
     assert await records._pool.run(records._writer.catch_up)
     assert not list(spare.iterdir())
     await records.close()
