@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.runner import catalog, changes, costs, plan, rotation, tiers
+from tests.runner import catalog, changes, plan, rotation, tiers
 from tests.runner.changes import Changes
+from tests.runner.costs import Cost
 from tests.runner.schedule import estimate
 from tests.runner.suite import Suite
 
@@ -15,9 +16,10 @@ AREAS = changes.read_areas()
 
 @pytest.fixture(scope="module")
 def suite():
-    """On a day whose share lacks the tests of values."""
-    shares = rotation.read()
-    found = Suite(catalog.read(), tiers.read(), costs.read(), replace(shares, day=shares.share_of(VALUES)))
+    """On a day whose share lacks the tests of values. The costs are fixed, so that no recording fails these tests."""
+    shares, functions = rotation.read(), catalog.read()
+    fixed = {function.id: Cost(3, 6) for function in functions if not function.id.startswith("tests/unit/")}
+    found = Suite(functions, tiers.read(), fixed, replace(shares, day=shares.share_of(VALUES)))
     assert found.rotation.share != shares.share_of(VALUES)
     return found
 
