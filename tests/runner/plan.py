@@ -12,8 +12,8 @@ from tests.runner.suite import Suite
 
 CORES = 2
 """The budgets are for a machine with so many."""
-DEFAULT_S = 11.5 * 60
-"""For the estimate. A real run can take 30 % longer, and docs/contributing/testing.md promises 15 minutes."""
+DEFAULT_S = 14 * 60
+"""For the estimate. The records are from a slow machine, where the installation then fills the promised 15 minutes."""
 CI_S = 35 * 60
 
 
