@@ -269,7 +269,7 @@ def test_a_new_cluster_is_forced_after_the_majority_is_lost(three: Lab) -> None:
     docker = cli(three)
     docker.ok("service", "create", "--name", "kept", "--constraint", "node.labels.no==where", "busybox", "true")
     assert label(docker, "kept")
-    # The leader last: an election in between would give the others entries that m1 lacks, and a reason to go on.
+    # The leader last: an election in between would give the others entries that m1 lacks, and delay their return.
     first = leader(three, "m1")
     for name in sorted(("m2", "m3"), key=lambda name: name == first):
         three.kill(name)
@@ -279,9 +279,9 @@ def test_a_new_cluster_is_forced_after_the_majority_is_lost(three: Lab) -> None:
     print(f"force-new-cluster to the first write: {time.monotonic() - began:.1f} s")
     assert docker.ok("service", "ls", "--format", "{{.Name}}") == "kept"
     assert len(swarm.nodes(three, "m1")) == 4
+    # One at a time, as the manual says: together they are a majority of the old swarm, and may elect a leader.
     for name in ("m2", "m3"):
         three.start(name)
-    for name in ("m2", "m3"):
         shown = ("info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}")
         until(lambda n=name, s=shown: cli(three, n).ok(*s) == "active false", what="a worker")  # type: ignore[misc]
     until_settled(three, 4, reachable=1)
