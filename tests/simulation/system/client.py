@@ -156,7 +156,6 @@ class _Socket:
         self._unsent += bytes(data)
 
     def makefile(self, mode):
-        self._flush()
         return io.BufferedReader(_Reader(self))
 
     def _flush(self):
