@@ -56,9 +56,14 @@ class Project:
 
     def shoald(self, *words: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         command = [*self.prefix, self.program, *words]
-        return subprocess.run(
-            command, cwd=self.directory, env=self.environment, input=stdin, capture_output=True, timeout=180
-        )
+        try:
+            return subprocess.run(
+                command, cwd=self.directory, env=self.environment, input=stdin, capture_output=True, timeout=180
+            )
+        except subprocess.TimeoutExpired as error:
+            # Its message lacks the output, which says what the command was waiting for.
+            error.add_note(((error.stdout or b"") + (error.stderr or b"")).decode(errors="replace"))
+            raise
 
     def deploy(self, *words: str, status: int = 0) -> str:
         return self.command("deploy", *words, status=status)

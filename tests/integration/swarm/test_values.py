@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from lab.paths import HTTP_TOOLS
 from tests.integration.shoald import running
 from tests.releases import V0_6_0, client_prefix, unpack
 from tests.support.deploy import SHOAL
@@ -47,7 +48,7 @@ AWKWARD = "a \"b\" 'c' $D ${E} $$ # f\\n\\\n{{g}} {{.Node.ID}} ü\r\n=end\\"
 
 @pytest.fixture(scope="module")
 def api():
-    with running() as found:
+    with running(before=f"PATH={HTTP_TOOLS}:$PATH; ") as found:
         found.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
         yield found.at("1.44")
 
