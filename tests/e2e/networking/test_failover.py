@@ -141,7 +141,7 @@ def test_a_node_without_its_daemon_keeps_its_traffic_and_its_names(lab: Lab) -> 
 def helpers(lab: Lab, host: str) -> list[str]:
     """The DNS processes and the standby processes of overlays."""
     lines = lab.run(host, "sh", "-c", "for each in /proc/[0-9]*; do tr '\\0' ' ' <$each/cmdline; echo; done").stdout
-    kinds = {"names": "dns.process", "standby": "overlay.learning"}
+    kinds = {"names": "dns.process", "standby": "overlay/learning.py"}
     return sorted(kind for line in lines.splitlines() for kind, word in kinds.items() if word in line)
 
 

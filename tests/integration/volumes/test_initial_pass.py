@@ -10,6 +10,7 @@ import pytest
 
 from api.errors import Internal, Unavailable
 from api.types.volumepeers import Mode
+from base import interpreter
 from tests.integration.volumes.copies import ACL, describe_tree, fill, mounted, replica_of, volume
 from tests.support.waiting import DEADLINE_S
 from worker.volumes import filesystems, indexes, rsync, sandbox, watchdog
@@ -34,9 +35,11 @@ def before_helpers(monkeypatch, code_for):
 
     @asynccontextmanager
     async def run(argv, *arguments, **options):
-        if indexes._START in argv:
-            at = argv.index(indexes._START)
-            argv[at] = f"import os, time\n{code_for(argv[at + 1], options['readable'].get(VOLUME))}\n{argv[at]}"
+        if interpreter.LAUNCHER in argv:
+            at = argv.index(interpreter.LAUNCHER)
+            code = code_for(argv[at + 2], options["readable"].get(VOLUME))
+            launch = f"runpy.run_path({interpreter.LAUNCHER!r}, run_name='__main__')"
+            argv[at : at + 1] = ["-c", f"import os, runpy, time\n{code}\n{launch}"]
         async with run_child(argv, *arguments, **options) as child:
             processes.append(child.process)
             yield child
