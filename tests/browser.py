@@ -256,8 +256,15 @@ class Tab:
     async def fill(self, selector: str, text: str) -> None:
         """Put other text into a field."""
         await self.click(selector)
-        await self.run(f"document.querySelector({json.dumps(selector)}).select()")
+        # Again as the text arrives: a page that sets the field's first value in between ends the selection.
+        await self.run(f"""{{
+            const field = document.querySelector({json.dumps(selector)});
+            window.selectField = () => field.select();
+            window.addEventListener("beforeinput", window.selectField, true);
+            field.select();
+        }}""")
         await self.type(text)
+        await self.run('window.removeEventListener("beforeinput", window.selectField, true)')
 
     async def overview(self, path: Path, *, whole: bool = False) -> None:
         """A PNG file of what is seen, or of the whole page."""
