@@ -18,6 +18,7 @@ from lab.guide import FIRST_GUIDE, adapt_commands, blocks
 from lab.lab import running
 from lab.paths import ROOT, VENV_BIN
 from tests.e2e.conftest import RUN
+from tests.failures import LimitExceeded
 from tests.support import alertreceiver
 from tests.support.https import OUTSIDE, Pebble
 from tests.support.sshlab import laptop_for
@@ -64,6 +65,9 @@ class Reader:
             os.close(terminal)
         text = output.decode()
         print(commands, text, sep="\n")
+        # The guide keeps the default limit of a backup's freeze, which hosts without enough CPU time exceed.
+        if shell.returncode != 0 and "the freeze limit of" in text:
+            raise LimitExceeded(f"{commands}\n{text}")
         assert shell.returncode == 0, f"{commands}\n{text}"
         return text
 
