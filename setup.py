@@ -3,8 +3,6 @@
 The rest is in pyproject.toml.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Errors are kinds. Every error between packages is exactly one of these kinds; only `api.server.errormap` knows HTTP
 statuses, and only `api.rpc` knows gRPC codes. Users read the message: it names the field or object."""
 
-from __future__ import annotations
-
 from base import diskerrors
 
 KIND_HEADER = "Shoal-Error"

@@ -1,7 +1,5 @@
 """Waits for a short program on the event loop. Apart from `programs.py`, whose users need not import asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

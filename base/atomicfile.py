@@ -1,7 +1,5 @@
 """Writes small files atomically, so that they are complete after a crash."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

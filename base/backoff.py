@@ -1,7 +1,5 @@
 """The wait between attempts that keep failing. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _STEPS_MAX: Final = 32

@@ -1,7 +1,5 @@
 """Precautions for an asyncio process that goes on without any file (`unprivileged_main.py`). Standard library only."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import importlib

@@ -3,8 +3,6 @@
 Code without I/O takes `now` arguments (nanoseconds since the epoch, UTC); shells take a `Clock`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import time

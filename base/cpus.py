@@ -1,7 +1,5 @@
 """The CPUs that containers may use. Standard library only."""
 
-from __future__ import annotations
-
 import os
 
 

@@ -1,7 +1,5 @@
 """Method calls on D-Bus, for systemd and firewalld. jeepney encodes the messages; it is loaded on first use."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

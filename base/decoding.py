@@ -7,8 +7,6 @@ contains it, the process ends with a segmentation fault. So types are analyzed u
 The functions raise what msgspec raises.
 """
 
-from __future__ import annotations
-
 import threading
 from functools import cache
 from typing import Any, TypeVar, overload

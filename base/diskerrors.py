@@ -1,7 +1,5 @@
 """Error messages for a full, read-only or failing disk."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sqlite3

@@ -7,8 +7,6 @@ Without the variable, a point costs a comparison and never ends the daemon.
 `SHOAL_FAIL_WRITES=7` makes about one of seven writes of records fail, as on a full disk: always the same writes.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

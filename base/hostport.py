@@ -1,7 +1,5 @@
 """Addresses with a port, as text: `10.0.0.5:2377`, `[fd00::5]:2377`, `manager.example:2377`. Pure."""
 
-from __future__ import annotations
-
 
 def join_host_port(host: str, port: str | int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

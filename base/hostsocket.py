@@ -1,7 +1,5 @@
 """The socket of this host's daemon, and how the docker CLI reaches it. Pure."""
 
-from __future__ import annotations
-
 from pathlib import PurePosixPath
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Identifiers in Docker's shapes. All randomness for names comes from here, from the kernel."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable
 

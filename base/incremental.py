@@ -1,7 +1,5 @@
 """Values that are derived from many objects, and updated object by object. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from itertools import compress
 from operator import is_not

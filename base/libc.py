@@ -7,8 +7,6 @@ Standard library only, and no other module of the project: the zygote, monitors 
 Do not set `argtypes` or `restype` on the shared handle; pass `ctypes` values instead.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 

@@ -1,7 +1,5 @@
 """A lock for each key: work on the same key is done in turn, and different keys do not wait for each other."""
 
-from __future__ import annotations
-
 import asyncio
 from weakref import WeakValueDictionary
 

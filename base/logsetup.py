@@ -1,7 +1,5 @@
 """Logging set-up: a line for each event, key=value, with the context (request, task, node) of the asyncio task."""
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

@@ -5,8 +5,6 @@ The mirror copy is written after the first, with the same mode. A crash in betwe
 first copy counts whenever it is usable.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterator
@@ -88,5 +86,5 @@ def aside_name(path: Path, why: str) -> Path:
 def _read_if_present(path: Path) -> bytes | None:
     try:
         return path.read_bytes()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None

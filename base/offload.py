@@ -4,8 +4,6 @@ A container's start changes between the loop and threads some twenty times. With
 change costs twice as much: its futures also serve callers without an event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Finds out whether a process runs a program or library that an update has replaced."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 _DELETED = " (deleted)"

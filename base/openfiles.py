@@ -1,7 +1,5 @@
 """The daemon's limit of open files. Each container takes two of them."""
 
-from __future__ import annotations
-
 import os
 import resource
 from pathlib import Path

@@ -4,8 +4,6 @@ PEM blocks may have anything around them, in UTF-8 or UTF-16, with any line ends
 which hides the following block from OpenSSL. Any error is a ValueError with location and reason.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import codecs

@@ -3,8 +3,6 @@
 A separate file that is deleted when the disk is full would give its space to whichever program fills the disk.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 from pathlib import Path

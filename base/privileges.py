@@ -3,8 +3,6 @@
 Standard library only, for small processes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

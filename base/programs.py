@@ -1,7 +1,5 @@
 """Runs a short program to its end. Programs that stream, stay, or need a terminal are started by their owners."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Sequence
 

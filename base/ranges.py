@@ -1,7 +1,5 @@
 """Ranges of numbers that a client writes in a few characters, such as ports and CPUs. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 

@@ -1,8 +1,6 @@
 """Regular expressions from clients and images. Python's own engine can search for years, while the event loop waits;
 this engine takes time in proportion to the text, and has the syntax of Docker's clients."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Any
 

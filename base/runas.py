@@ -4,8 +4,6 @@ The daemon can't change the user between fork and exec: Python then copies the w
 all other threads.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -4,8 +4,6 @@
 Each container has files to write, and a monitor of its own whose pages count.
 """
 
-from __future__ import annotations
-
 import os
 
 MAX_BYTES = 64 * 1024

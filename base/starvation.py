@@ -3,8 +3,6 @@
 Killing a starved process drops its connections, and its successor starts even more slowly.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -10,8 +10,6 @@ Each attempt of supervised work runs in a task of its own, so the supervisor can
 failure without `Task.cancelling()`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

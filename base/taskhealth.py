@@ -5,8 +5,6 @@ object with `isolate_errors`. `list_problems` is what `docker info`, `shoal doct
 report.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

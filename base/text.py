@@ -1,7 +1,5 @@
 """Text for people or for files of lines."""
 
-from __future__ import annotations
-
 import codecs
 import re
 

@@ -4,8 +4,6 @@ Python 3.13 and later refuse certificates with faults by RFC 5280, such as a mis
 private authorities issue such certificates, and Docker's clients accept them: so do we.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

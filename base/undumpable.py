@@ -1,7 +1,5 @@
 """No core dumps of processes with other people's secrets."""
 
-from __future__ import annotations
-
 from base.libc import libc
 
 PR_SET_DUMPABLE = 4

@@ -5,8 +5,6 @@ listens on, and keeps them, so clients wait in their queues meanwhile. A connect
 has of the daemon. `unprivileged_main.py` is the process's side.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

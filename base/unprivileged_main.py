@@ -6,8 +6,6 @@ files, and only then it reads what others send. `prepare(options)` returns the r
 that gets the connection to the daemon and the listening sockets. The process ends with this coroutine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

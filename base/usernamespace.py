@@ -4,8 +4,6 @@ Root has all capabilities there, but they count only for the namespace's own obj
 `trusted.*` attributes, raise hard resource limits or exceed the host's limits for socket buffers.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 

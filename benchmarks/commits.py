@@ -6,8 +6,6 @@ processes with TLS between the members and no TLS to the client, and a Put of th
 speaks to both over gRPC. All data lies in one directory of a real disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -53,7 +53,7 @@ class Client:
     def __init__(self, lab: Lab) -> None:
         self._connection = UnixConnection(lab.socket("m1"), 120)
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *error: object) -> None:

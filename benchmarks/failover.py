@@ -83,7 +83,7 @@ def _write(path: Path, written: threading.Event, stop: threading.Event) -> None:
                 if status == 200:
                     written.set()
                     return
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             pass
         time.sleep(TRY_S)
 

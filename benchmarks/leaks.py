@@ -80,7 +80,7 @@ def _usage(lab: Lab, host: str) -> Figures:
         try:
             status = Path(f"/proc/{pid}/status").read_text()
             descriptors += len(os.listdir(f"/proc/{pid}/fd"))
-        except (FileNotFoundError, ProcessLookupError):  # it has just ended
+        except FileNotFoundError, ProcessLookupError:  # it has just ended
             continue
         kilobytes += sum(int(line.split()[1]) for line in status.splitlines() if line.startswith("RssAnon:"))
     role = "leader" if host == LEADER else "worker"

@@ -124,7 +124,7 @@ def two_hosts(lab: Lab, clients: dict[str, int], turns: int) -> dict[str, float]
     return {name: round(statistics.median(values), 1) for name, values in metrics.items()}
 
 
-def serve(lab: Lab, inside: list[str], address: str) -> "subprocess.Popen[str]":
+def serve(lab: Lab, inside: list[str], address: str) -> subprocess.Popen[str]:
     argv = lab.command("w2", [*inside, sys.executable, "-I", "-c", SERVER, address, str(PORT)])
     server = subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env=lab.environment())
     assert server.stdout is not None

@@ -26,7 +26,7 @@ def request(name: str, port: int, timeout_s: float) -> bool:
         with socket.create_connection((name, port), timeout_s) as connection:
             connection.sendall(b"GET / HTTP/1.0\r\nHost: web\r\n\r\n")
             return b" 200 " in connection.recv(100)
-    except (OSError, IndexError, dns.exception.DNSException):
+    except OSError, IndexError, dns.exception.DNSException:
         return False
 
 

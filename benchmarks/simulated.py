@@ -5,8 +5,6 @@ The agents run in other processes, so the manager's figures are its own. Their r
 nodes would have a thousand disks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Nodes of the simulated swarm: `python -m benchmarks.simulated_nodes ADDR TOKEN DIRECTORY COUNT`, until stdin ends."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -5,8 +5,6 @@ The handshake accepts a chain to any trusted authority. This check binds the cer
 separates holders of a worker's token from managers.
 """
 
-from __future__ import annotations
-
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 

@@ -5,8 +5,6 @@ unlock key changes a single small file, and a crash at any moment leaves files f
 this file is missing, and all secrets are kept plain.
 """
 
-from __future__ import annotations
-
 import os
 from base64 import b64decode, b64encode
 from binascii import Error as NotBase64
@@ -114,7 +112,7 @@ def _secret_of(unlock_key: str) -> bytes:
     text = unlock_key.removeprefix(PREFIX)
     try:
         secret = b64decode(text + "=" * (-len(text) % 4), validate=True)
-    except (NotBase64, ValueError):
+    except NotBase64, ValueError:
         secret = b""
     if not unlock_key.startswith(PREFIX) or len(secret) != KEY_BYTES:
         raise Unauthorized(WRONG_KEY)
@@ -130,5 +128,5 @@ def _decrypt(sealed: bytes, key: bytes) -> bytes:
     nonce, data = sealed[len(MARK) :][:_NONCE_BYTES], sealed[len(MARK) + _NONCE_BYTES :]
     try:
         return AESGCM(key).decrypt(nonce, data, MARK)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise Unauthorized(WRONG_KEY) from None

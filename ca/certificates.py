@@ -9,8 +9,6 @@ certificate from the *join authority*: a key pair derived from the token's secre
 managers alike.
 """
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from collections.abc import Iterable

@@ -8,8 +8,6 @@ A join has three steps, and trusts nothing without proof:
 A connection that breaks before our request is made again, from step 1: the token may have been rotated since.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -5,8 +5,6 @@ true, "result": {"certificate"}}`. The CA must sign with the swarm's root. Its c
 root's signature, the node's key, and the names that decide on rights.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence
@@ -94,7 +92,7 @@ def _check_issued_certificate(pem: bytes, csr_pem: bytes, names: Sequence[str], 
     certificate, request = x509.load_pem_x509_certificate(pem), x509.load_pem_x509_csr(csr_pem)
     try:
         certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(root_pem))
-    except (InvalidSignature, TypeError, ValueError):
+    except InvalidSignature, TypeError, ValueError:
         raise ValueError("the certificate is not signed by the swarm's root") from None
     if _public_key_of(certificate) != _public_key_of(request):
         raise ValueError("the certificate is for another key")

@@ -6,8 +6,6 @@ leaves a certificate with its key (and the certificate for renewal in the same f
 key, the certificate's rename is the commit, and `load` finishes an interrupted replacement.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
@@ -178,7 +176,7 @@ class IdentityStore:
             except Unauthorized:
                 if self._sealer.locked:
                     raise
-            except (ShoalError, ValueError):
+            except ShoalError, ValueError:
                 continue  # damaged
         return None
 

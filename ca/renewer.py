@@ -1,7 +1,5 @@
 """Keeps a node's certificate fresh: at a random point in 50-80 % of its life, and at once when the role changed."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

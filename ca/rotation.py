@@ -11,8 +11,6 @@
 All state is in the cluster and node objects, so a new leader goes on where the last leader was.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec
@@ -97,6 +95,6 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     """Whether `authority` itself signed the certificate."""
     try:
         certificate.verify_directly_issued_by(authority)
-    except (InvalidSignature, ValueError, TypeError):
+    except InvalidSignature, ValueError, TypeError:
         return False
     return True

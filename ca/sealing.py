@@ -1,7 +1,5 @@
 """Data under a user's key: a marker of the format, a salt, a nonce, then AES-256-GCM with a key made by scrypt."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -6,8 +6,6 @@ signs if the swarm has one, and its certificates are checked; the manager's own 
 renewal, which only managers read.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Any, Protocol
 

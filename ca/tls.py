@@ -4,8 +4,6 @@ A client trusts the root alone and asks for the name `swarm-manager`, present on
 worker and no token holder can pose as a manager.
 """
 
-from __future__ import annotations
-
 import threading
 
 import grpc

@@ -4,8 +4,6 @@ By the digest, a joiner recognises the cluster before any trust; the secret neve
 `ca.certificates.join_authority`). Both tokens of a cluster share the digest and differ in the secret.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 

@@ -1,7 +1,5 @@
 """The table of commands. Each is loaded on demand."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable, Sequence
 from importlib import import_module

@@ -1,7 +1,5 @@
 """`shoal completion bash|zsh`. The scripts ask `shoal __complete`, so they stay valid across releases."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import re

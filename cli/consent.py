@@ -4,8 +4,6 @@
 Such a command shows its plan first, accepts `--dry-run`, and ends with the way back.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """What to run in place of a command that docker or Compose has, and `shoal` has not."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _ADVICE: Final = {

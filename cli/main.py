@@ -1,7 +1,5 @@
 """`shoal COMMAND`: finds the command, runs it, and prints its result or error."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -1,7 +1,5 @@
 """What all commands print: lines, warnings, tables, JSON and colour. `progress.py` has live progress."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Progress of long work: lines that are redrawn on a terminal, and printed at each change elsewhere."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Questions for a user at a terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

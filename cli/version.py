@@ -1,7 +1,5 @@
 """`shoal version`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

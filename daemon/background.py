@@ -1,7 +1,5 @@
 """Reports the daemon's background tasks, and fails one for a test."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from api.errors import Forbidden, NotFound

@@ -1,8 +1,6 @@
 """BuildKit's protocol, loaded with its first client: gRPC above all takes time and memory, and a host without builds
 starts sooner without it."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from collections.abc import AsyncIterator, Sequence

@@ -4,8 +4,6 @@ The daemon imports the swarm, the manager, BuildKit and other parts when it firs
 or `git pull` may have replaced their files, and a module of another release would not fit those that are running.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -1,7 +1,5 @@
 """The whole daemon: engine, swarm membership and API, started in that order and stopped in the reverse."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The daemon's responses to an operator's questions (`shoal debug`, `shoal ca`)."""
 
-from __future__ import annotations
-
 from api.errors import ShoalError
 from api.types.debug import (
     ClockCheck,

@@ -4,8 +4,6 @@ Start order is the order of trust: records first, then what containers stand on,
 reverse, and leaves containers running.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

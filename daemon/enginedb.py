@@ -1,7 +1,5 @@
 """`engine.db`, and the places of its records' mirror copies."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the engine's garbage collection periodically."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

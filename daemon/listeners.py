@@ -1,7 +1,5 @@
 """The API's sockets. A unix socket is taken over only if nobody answers on it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -3,8 +3,6 @@
 Rotation would discard what their logs hold, so each records that it has no limit. New containers get the default.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Final

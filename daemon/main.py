@@ -1,7 +1,5 @@
 """`shoald`: runs the daemon."""
 
-from __future__ import annotations
-
 import shlex
 import signal
 import sys

@@ -3,8 +3,6 @@
 A worker shows the swarm networks of its tasks, and can neither make nor remove them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ Order matters: the mount namespace is entered before any thread exists, a single
 the API listens only once everything behind it is restored.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import faulthandler

@@ -1,7 +1,5 @@
 """Lost records and unknown containers of this host, for `shoal recover` and `shoal doctor`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The settings in force, and how they differ from daemon.json."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

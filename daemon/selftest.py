@@ -4,8 +4,6 @@ The daemon runs the test, so an interrupted command leaves nothing behind. All o
 if the daemon dies during a test, the next one removes them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

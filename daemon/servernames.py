@@ -1,7 +1,5 @@
 """The names in a server's certificate, and the one to use in links to the web UI. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cryptography import x509
@@ -17,7 +15,7 @@ def names_in_certificate(certificate_pem: bytes) -> list[str]:
     try:
         certificate = x509.load_pem_x509_certificate(certificate_pem)
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         return []
     return [*names.get_values_for_type(x509.DNSName), *map(str, names.get_values_for_type(x509.IPAddress))]
 

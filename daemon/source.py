@@ -4,8 +4,6 @@ A clone packs its files on demand. Wheels carry the finished archive, because th
 the scripts. Standard library only: setup.py imports this module.
 """
 
-from __future__ import annotations
-
 import io
 import sys
 import tarfile

@@ -1,8 +1,6 @@
 """A stack dump of a daemon that seems to hang: every asyncio task with its chain of awaits, and every thread. On
 SIGUSR1. That needs the event loop, so the threads alone are also written from the signal handler."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

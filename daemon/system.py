@@ -1,8 +1,6 @@
 """The daemon's description of itself: info and version (v1.24 section 3.3), and the node's description for its
 swarm."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -5,8 +5,6 @@ Invariant: no child process inherits the manager's socket: an OCI runtime would 
 failed notification is no reason to end: the failure is logged, and the daemon serves on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import faulthandler
 import logging

@@ -3,8 +3,6 @@
 The setting names a user, `user:group`, or their numbers. `default` is the user `dockremap`, made if missing.
 """
 
-from __future__ import annotations
-
 import grp
 import logging
 import pwd

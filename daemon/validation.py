@@ -1,8 +1,6 @@
 """The checks of `shoald --validate` that depend on this host. A start fails on the settings that `check` refuses. It
 succeeds with those that `find_warnings` names, which fail only when they are used."""
 
-from __future__ import annotations
-
 import errno
 import grp
 import os
@@ -73,7 +71,7 @@ def _check_group(config: Config) -> None:
         try:
             if group and not group.isdecimal():
                 grp.getgrnam(group)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise InvalidArgument(f"{key}: {group} does not exist") from None
 
 

@@ -5,8 +5,6 @@ clone the file holds a placeholder, and the commit is read from git's files, whi
 Standard library only: setup.py imports this module.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 from functools import cache
@@ -67,7 +65,7 @@ def run_git(root: Path, *arguments: str) -> str:
     command = ["git", "--no-optional-locks", *arguments]
     try:
         done = subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=GIT_TIMEOUT_S, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     return done.stdout.strip()
 

@@ -1,7 +1,5 @@
 """Reads the commands of the manual, for the tests and the trial that run them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

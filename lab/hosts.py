@@ -146,7 +146,7 @@ def _find(lab: str, host: str, pid_file: Path) -> Process:
                 numbers = next(line for line in status.splitlines() if line.startswith("NSpid:")).split()[1:]
                 if len(numbers) == 2 and numbers[1] == inner:
                     return Process(pid=pid, born=born(pid))
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 continue
         tail = host_log(lab, host).read_text(errors="replace")[-2000:]
         raise LabError(f"on {host}: the program exited immediately:\n{tail}")

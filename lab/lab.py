@@ -301,7 +301,7 @@ class Lab:
         """The API responds before the node's manager and agent run. Their start needs no other node."""
         try:
             return ask(self.socket(host), "GET", "/_ping").headers.get("swarm") == "pending"
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return alive(self.host(host).daemon)
 
     def _known(self) -> dict[str, str]:

@@ -5,8 +5,6 @@ Each site has its own bridge. A line connects this bridge with the lab's bridge,
 without a site, the registry among them, are on the lab's bridge, halfway between the sites.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from lab.hosts import run_in

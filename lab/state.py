@@ -103,7 +103,7 @@ def born(pid: int) -> int:
     """Start time of a process in clock ticks since boot; ProcessLookupError if there is none."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         raise ProcessLookupError(pid) from None
     fields = text.rpartition(")")[2].split()
     if fields[0] == "Z":

@@ -1,7 +1,5 @@
 """Plain HTTP on an engine's unix socket, for tests and benchmarks without an SDK or a CLI."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -5,8 +5,6 @@ leader, whose word on addresses counts. Like the tasks of a service, the place b
 nodes on the network.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from api.errors import Forbidden, Unavailable

@@ -5,8 +5,6 @@ that read the object too early would fail to change it: "update out of sequence"
 missing address may never become free.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

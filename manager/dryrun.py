@@ -1,7 +1,5 @@
 """The leader's operations on a private copy of the store, to learn what they would do (`shoal plan`)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from manager import operations as ops

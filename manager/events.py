@@ -1,7 +1,5 @@
 """Swarm events: each manager emits the changes of the store to the subscribers of its engine."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from typing import Any
 

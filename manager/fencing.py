@@ -4,8 +4,6 @@ A node holds a lease that its heartbeats renew, and stops its exclusive tasks wh
 The managers wait that out before they start a successor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from api.types.lease import EXCLUSIVE, FENCED_AFTER_NS, is_exclusive

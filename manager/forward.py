@@ -5,8 +5,6 @@ waits longer, because a slow response is better than none. An operation is sent 
 effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ They have the real site's secrets and paths. So they would send its mail, and wr
 the same path. The services' specs stay as they are, so that no revision or backup has the isolation.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Collection, Iterable

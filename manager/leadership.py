@@ -4,8 +4,6 @@ Each loop is supervised, and restarts alone. Losing leadership cancels all loops
 anything of the next term begins. If a loop is stalled or keeps failing, another manager gets to try.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

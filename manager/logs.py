@@ -3,8 +3,6 @@
 The last sent cursor of each task is known, so the next leader goes on from there.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
@@ -19,7 +17,7 @@ from api.types.logs import LogsMessage, LogsWanted, advance
 from manager.forward import NO_LEADER, POLL_S, LeaderWait, Raft
 from manager.store.store import Store
 
-Messages = AsyncGenerator[LogsMessage, None]
+Messages = AsyncGenerator[LogsMessage]
 
 
 class ServiceLogs:
@@ -56,7 +54,7 @@ class ServiceLogs:
                             yield message
                         begun, wait = True, None
                 return
-            except (errors.Unavailable, errors.Cancelled):
+            except errors.Unavailable, errors.Cancelled:
                 wait = wait or LeaderWait(self._raft)
                 wait.check()
             await asyncio.sleep(POLL_S)

@@ -4,8 +4,6 @@ Life: `Manager(...)`, then `run(ready)` until cancelled; `control` is the API fo
 callers are in Raft: a manager killed at any point comes back with everything it had agreed to.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -4,8 +4,6 @@
 `/shoal.Control/Call`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The parts of a running manager: which one handles each operation and call, and the leader's loops."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

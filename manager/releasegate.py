@@ -4,8 +4,6 @@ Services change only through operations and the leader's loops, and both pass he
 ready node has `OLDEST_LEVEL`. Tasks keep running meanwhile, and the store gets no table that an old manager lacks.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The manager's RPC server on the swarm port, and the checks of callers that depend on the store."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import grpc

@@ -4,8 +4,6 @@ The stop is state beside the spec, so no update, rollback or deployment undoes i
 (`orchestrator/stop.py`), and creates new ones in the same slots after the start.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.types.objects import Service

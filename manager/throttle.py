@@ -2,8 +2,6 @@
 it rests afterwards, longer than it worked: heartbeats, requests and Raft go first, and changes in the meantime are
 planned together."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

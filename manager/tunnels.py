@@ -5,8 +5,6 @@ The leader only carries the order (`dispatcher/tunnelrequests.py`): the bytes tr
 manager, so a busy terminal costs the leader nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

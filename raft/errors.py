@@ -1,7 +1,5 @@
 """The errors for callers of raft. Each is of the project's error kinds."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from api.errors import Internal, Unavailable

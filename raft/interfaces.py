@@ -1,7 +1,5 @@
 """The user's part of Raft (a state machine, settings), and the result of a proposal."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 import msgspec

@@ -8,8 +8,6 @@ Invariants: the state machine sees each committed entry once, in order. A propos
 the entry was applied here. A failing disk or state machine ends `run`, and with it this member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -419,7 +417,7 @@ class RaftNode:
         while True:
             try:
                 return await self._change_membership(Promote(raft_id=raft_id))
-            except (NotLeader, LeadershipLost):
+            except NotLeader, LeadershipLost:
                 raise
             except Unavailable:
                 if loop.time() >= deadline:

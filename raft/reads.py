@@ -4,8 +4,6 @@ A response is good for all callers from before its question, however late the re
 asked again from time to time, for later callers, and because questions get lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import deque

@@ -5,8 +5,6 @@ Everything on this member's disk is kept, the uncommitted end too: the member's 
 uncommitted entries may have been acknowledged.
 """
 
-from __future__ import annotations
-
 from raft.core.membership import Membership, decode, encode
 from raft.core.messages import Entry, EntryKind, HardState, Stored
 from raft.errors import StorageCorrupt

@@ -1,7 +1,5 @@
 """A member's knowledge of itself and of others."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raft.core.messages import Role

@@ -4,8 +4,6 @@ The texts are in checks.toml. The severity, level and grace period of a check co
 from the constants that its rule uses. Run this script with the Python of .venv.
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 import sys

@@ -5,8 +5,6 @@ Each row names the constant that has its value.
 Run it with the Python of .venv.
 """
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable, Iterator
 from typing import NamedTuple

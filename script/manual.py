@@ -7,8 +7,6 @@
 Run it with the Python of .venv. The text goes to standard output.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import Counter

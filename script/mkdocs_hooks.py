@@ -1,7 +1,5 @@
 """Adjusts the site that MkDocs builds from the manual."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 script/package ships the output as /usr/share/doc/shoal/copyright. A package without a notice is an error.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from importlib.metadata import Distribution, PackagePath, distributions

@@ -5,8 +5,6 @@ overwritten, an entry exists once its size was confirmed, and contents are reach
 Another process than the server's may make the tokens.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import binascii

@@ -1,7 +1,5 @@
 """A browser without a screen, driven as a person would: look, click, type. It speaks Chromium's DevTools protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """What all tests share: promises are counted, and a test that leaves asyncio tasks behind fails."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import signal

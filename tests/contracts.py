@@ -1,7 +1,5 @@
 """The import contract of pure modules, for `.importlinter`."""
 
-from __future__ import annotations
-
 import ast
 import importlib.util
 import re

@@ -1,7 +1,5 @@
 """Keeps a test on real hosts from failing because of a busy machine, or of the test before it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator
 
@@ -35,7 +33,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 
 @pytest.hookimpl(wrapper=True, trylast=True)
-def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None]:
     """Ends the shared labs and daemons unless they suit the next test, which then gets new ones.
 
     A failed test leaves them in any state. A running swarm's heartbeat is not changed, because each node would keep

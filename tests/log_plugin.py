@@ -5,8 +5,6 @@ every log entry a line of ROOT/lines.log: container, stream, `+` for a part of a
 error. PIPES is the directory that /run/docker/logging stands for.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

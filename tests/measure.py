@@ -8,8 +8,6 @@ with `python -S` read no such file, and are not measured.
     python -m tests.measure remove               only stop it
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

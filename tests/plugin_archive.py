@@ -3,8 +3,6 @@
 Its root holds the program alone; Python is the machine's own, by mounts of the directories it lives in.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -3,8 +3,6 @@
 A port that the kernel chooses may go to any outgoing connection in between. These lie below the kernel's range.
 """
 
-from __future__ import annotations
-
 import collections
 import random
 import socket

@@ -1,7 +1,5 @@
 """Earlier releases, unpacked from this clone's history."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import zlib

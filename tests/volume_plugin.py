@@ -6,8 +6,6 @@ in the environment it ends at once. Options of a volume: `refuse` is an error; `
 but told so only when ROOT/go is there.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

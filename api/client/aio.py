@@ -1,7 +1,5 @@
 """The client of the API for an event loop, on a unix socket. The web UI passes its responses on as they arrive."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The blocking client of the API. `aio.py` has the one for an event loop."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

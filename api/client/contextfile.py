@@ -1,7 +1,5 @@
 """Reads and changes what Shoal keeps in a docker context's `meta.json`. Its certificate is in other files."""
 
-from __future__ import annotations
-
 import os
 
 import msgspec
@@ -18,7 +16,7 @@ def read_managers(target: Target) -> ManagerList:
     try:
         stored = msgspec.json.decode(context_file(target.context).read_bytes())["Metadata"][METADATA_KEY]
         known = decoding.from_json(msgspec.json.encode(stored), ManagerList)
-    except (OSError, msgspec.DecodeError, KeyError, TypeError):
+    except OSError, msgspec.DecodeError, KeyError, TypeError:
         return ManagerList()
     # `docker context update` keeps the list, also when it points the context at another swarm.
     return known if known.find(target.host) else ManagerList()

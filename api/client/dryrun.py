@@ -4,8 +4,6 @@ So a client like `docker stack deploy` reveals its plan. "Made" objects are amon
 looks for its secrets and configs before it makes their services.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

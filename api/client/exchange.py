@@ -1,7 +1,5 @@
 """One HTTP/1.1 exchange over any byte stream, which the request may take over afterwards."""
 
-from __future__ import annotations
-
 import string
 from collections.abc import AsyncIterator, Mapping
 from typing import Final, Protocol

@@ -3,8 +3,6 @@
 The daemon handles them one after another, each with its own authorization.
 """
 
-from __future__ import annotations
-
 import http.client
 import io
 import socket

@@ -1,7 +1,5 @@
 """A unix socket that leads to a remote daemon, for code and programs that know only unix sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import tempfile

@@ -1,7 +1,5 @@
 """Turns responses into `api.types` and error kinds. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, TypeVar
 
 import msgspec

@@ -4,8 +4,6 @@ The first `ssh` becomes the master of the others (ControlMaster). The docker com
 their PATH that uses the same master.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Runs `docker stack` and the stack commands of `shoal` as subprocesses, against this machine's daemon."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -4,8 +4,6 @@ The docker CLI itself runs, against a socket that makes no change (`dryrun.py`),
 The manager then makes the recorded requests on a copy of its state, and so refuses what the deployment would refuse.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 import threading

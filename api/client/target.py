@@ -1,7 +1,5 @@
 """Which daemon a command addresses. The rules are those of the docker CLI; only the default socket differs."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Mapping

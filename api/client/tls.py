@@ -3,8 +3,6 @@
 The end of a command's input is a TLS close_notify, after which output still arrives. `ssl.SSLSocket` cannot do that.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

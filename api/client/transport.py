@@ -1,7 +1,5 @@
 """Connections to a daemon: over a unix socket, TCP with or without TLS, or SSH."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import ssl

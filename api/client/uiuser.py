@@ -1,7 +1,5 @@
 """The user for whom the web UI acts, whom its requests name for the audit log, and the role that they get."""
 
-from __future__ import annotations
-
 import os
 from contextvars import ContextVar
 from typing import Final

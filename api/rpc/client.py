@@ -1,7 +1,5 @@
 """The client's side: a call, typed on both ends, failing with our error kinds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from typing import Any, Generic, TypeVar
@@ -66,7 +64,7 @@ async def call(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Re
         invocation.cancel()
 
 
-async def call_stream(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Req) -> AsyncGenerator[Resp, None]:
+async def call_stream(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Req) -> AsyncGenerator[Resp]:
     """A request with a stream of responses. Closing the generator (contextlib.aclosing) cancels the call."""
     invoke = channel.unary_stream(method.path)(method.encode(request))
     try:

@@ -1,7 +1,5 @@
 """Error kinds across the wire: a gRPC status for foreign clients, and our own kind and message in its details."""
 
-from __future__ import annotations
-
 import grpc
 
 from api import errors

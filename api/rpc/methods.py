@@ -1,7 +1,5 @@
 """Declarations of RPC methods: a path, a shape, and the types on both ends. No generated code."""
 
-from __future__ import annotations
-
 import enum
 from typing import Any, Generic, TypeVar
 

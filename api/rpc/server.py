@@ -1,7 +1,5 @@
 """The server's side: handlers as plain coroutines, called with the caller's identity and the decoded message."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing

@@ -3,8 +3,6 @@
 Each method names the roles (certificate OU) of its callers; a server registers the method with exactly these roles.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.rpc.methods import Method, Shape

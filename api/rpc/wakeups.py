@@ -6,8 +6,6 @@ long turns, would hear nobody any more, and take one node after the other for de
 So the pair is made here, in another way: each look takes all bytes, and a turn may bring thousands.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 import weakref

@@ -1,8 +1,6 @@
 """The HTTP server: finds the route, runs the handler, turns errors into answers. Each rule of section 1 and 2 of the
 v1.24 document is here, once: version prefixes, common headers, the JSON error body."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import posixpath

@@ -3,8 +3,6 @@
 The questions are those of Docker's authorization plugins. They contain JSON bodies, but no streams.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from typing import Protocol

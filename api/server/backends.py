@@ -4,8 +4,6 @@ Every method raises error kinds of `api.errors`; `ClusterBackend.control` raises
 manager.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
@@ -175,7 +173,7 @@ class ControlBackend(Protocol):
 
     async def get_task(self, ref: str) -> Task: ...
 
-    def logs(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage, None]:
+    def logs(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage]:
         """The first message is empty, and comes when the nodes are being asked."""
         ...
 
@@ -184,7 +182,7 @@ class ControlBackend(Protocol):
         container, Unavailable for a silent node."""
         ...
 
-    def overview(self) -> AsyncGenerator[bytes, None]:
+    def overview(self) -> AsyncGenerator[bytes]:
         """The swarm as known to this manager, then all changes: each a `OverviewMessage` in JSON."""
         ...
 

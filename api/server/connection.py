@@ -10,8 +10,6 @@ This leans on aiohttp's RequestHandler (`data_received`, `finish_response`, `_me
 dependency's range is narrow, and tests/unit/api/test_server.py and test_connection.py pin the behaviour.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

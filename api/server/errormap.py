@@ -1,8 +1,6 @@
 """The HTTP statuses of error kinds, known only here. They depend on the API version: 1.24 says 406 in place of 503 in
 later documents, and its sections list only 500 for requests that can't be served now (v1.24 sections 3.7 to 3.10)."""
 
-from __future__ import annotations
-
 from api import errors
 from api.types.since import Version
 

@@ -4,8 +4,6 @@ Invariant: the form is moved into the request's URL before anything judges the r
 plugins, the audit log and other nodes see the parameters that the handler sees.
 """
 
-from __future__ import annotations
-
 import re
 from urllib.parse import quote_from_bytes
 

@@ -1,7 +1,5 @@
 """A hijacked connection: raw bytes both ways, with half-close and back-pressure (v1.24 section 4.2)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl
@@ -131,7 +129,7 @@ class RawStream:
         """Bytes that the client has not read yet. By TCP, bytes that have not arrived."""
         try:
             response = fcntl.ioctl(self._transport.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4))
-        except (AttributeError, OSError, ValueError):  # the connection is gone, or is none of the kernel's
+        except AttributeError, OSError, ValueError:  # the connection is gone, or is none of the kernel's
             return 0
         return int(struct.unpack("i", response)[0])
 

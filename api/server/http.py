@@ -1,7 +1,5 @@
 """Helpers for routers: reading requests and writing answers in Docker's manner. Handlers are parse, call, reply."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

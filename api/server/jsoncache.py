@@ -1,7 +1,5 @@
 """The JSON of a list's items, kept until an item changes: clients ask for the same lists all the time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 

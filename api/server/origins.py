@@ -6,8 +6,6 @@ machine's address a name of its own (DNS rebinding). Without TLS, a page can hid
 name counts for tools, too. A browser reaches no unix socket.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Mapping
 

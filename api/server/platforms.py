@@ -1,7 +1,5 @@
 """The platform of an image that clients of API 1.46 and later ask for, as JSON in the query."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Serves an `App` in an unprivileged process (`base/unprivileged.py`)."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Sequence

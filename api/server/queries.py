@@ -1,7 +1,5 @@
 """Parameters common to several areas."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """The server's notes on a request in progress."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from aiohttp import web

@@ -4,8 +4,6 @@ Containers start before the daemon's servers. One that published such a port wou
 leave no API with which to remove the container.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterable

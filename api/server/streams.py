@@ -1,7 +1,5 @@
 """Answers as streams: of JSON objects during a long operation, or of bytes."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial

@@ -4,8 +4,6 @@ A client that closes its standard input says so inside of TLS, and goes on readi
 is spoken here, over buffers, and the layers above see a transport like a plain socket's.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

@@ -4,8 +4,6 @@ Defaults have changed with the versions. They are settled here, once: the engine
 neither a start nor an inspection needs to know the client's version.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from api.errors import InvalidArgument, NotSupported

@@ -4,8 +4,6 @@ Output goes as binary messages; to clients before 1.28 as text if possible. Mess
 the process's input. There is no half-close: a client that closes is gone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -3,8 +3,6 @@
 `tests/unit/api/test_label_names.py` checks that no name is spelled out twice.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 STACK_LABEL: Final = "com.docker.stack.namespace"

@@ -4,8 +4,6 @@ The leader confirms its quorum before it renews a lease, and marks a node down n
 that. So `FENCED_AFTER_NS` after a node was marked down, its exclusive tasks have been killed, with 5 s to spare.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ health check, and a follower's copy of the store would differ from the leader's.
 specs that need a higher level are kept from the node. Pure.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import msgspec

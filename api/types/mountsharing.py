@@ -1,7 +1,5 @@
 """What the mounts of a task say about its data: whether it is on one node, and who else can write to it. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath

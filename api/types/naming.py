@@ -1,7 +1,5 @@
 """Docker's casing for JSON keys, from Python's names. A single function for every struct of the API."""
 
-from __future__ import annotations
-
 _WORDS = {
     "id": "ID",
     "ids": "IDs",

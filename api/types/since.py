@@ -4,8 +4,6 @@ A response has the fields of the client's version (`api.wire.versions`). So has 
 every client by Docker's engine (`for_all`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

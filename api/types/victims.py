@@ -4,8 +4,6 @@ The kernel adds a process's score to its share of the memory, in thousandths, an
 kills the largest process, which is usually the database. Plain containers have the score 0.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.types.mountsharing import is_persistent, is_system_path

@@ -1,7 +1,5 @@
 """Content negotiation for streams of JSON objects. Pure."""
 
-from __future__ import annotations
-
 NDJSON = "application/x-ndjson"
 JSON_SEQ = "application/json-seq"
 _OFFERED = ("application/jsonl", NDJSON, JSON_SEQ)

@@ -1,7 +1,5 @@
 """Booleans as text, as Go programs parse them. Pure."""
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument
 
 TRUE, FALSE = ("1", "t", "T", "TRUE", "true", "True"), ("0", "f", "F", "FALSE", "false", "False")

@@ -1,8 +1,6 @@
 """The `filters` query parameter: JSON, `{"name": ["a", "b"]}`, or the older `{"name": {"a": true}}` (note C26 in
 tests/conformance/conformance.yaml)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 import msgspec

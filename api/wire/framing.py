@@ -4,8 +4,6 @@ Pure.
 `Upgrade` headers are renamed to `X-Upgrade`: the parser knows only websockets, and leaves the renamed headers alone.
 """
 
-from __future__ import annotations
-
 import re
 from urllib.parse import quote_from_bytes
 

@@ -1,7 +1,5 @@
 """Where the API is served: `unix:///path`, `tcp://address:port`, `fd://`. Pure."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 

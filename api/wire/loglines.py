@@ -1,7 +1,5 @@
 """A line of a log in the client's form: with time and details in front on request, or as a JSON object."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -7,8 +7,6 @@ Unknown fields are skipped, because newer versions of the protocol add fields. F
 UTF-8 is decoded like `os.fsdecode` does.
 """
 
-from __future__ import annotations
-
 import types
 import typing
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The filters of all prunes: `until` and labels, with or without (`label!`). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgspec

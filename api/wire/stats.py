@@ -1,7 +1,5 @@
 """Container stats (`GET /containers/{id}/stats`) in each API version. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 Head: stream id (0 stdin, 1 stdout, 2 stderr), three zero bytes, payload length as big-endian uint32.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

@@ -9,8 +9,6 @@ versions: programs written against an older engine of ours never named a version
 API 1.52 only removes fields at dockerd, not here: docker-py always takes the newest version, and its users read them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Hashable, Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """Errors of templates."""
 
-from __future__ import annotations
-
 
 class Failed(Exception):
     """A step of a template can't be done. The reason has no part of the template and none of its values."""

@@ -1,7 +1,5 @@
 """The functions that every template has. They raise Failed."""
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Mapping, Sequence

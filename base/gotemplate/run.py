@@ -1,7 +1,5 @@
 """Fills in a template. Steps and output are bounded: templates come from clients, and the daemon waits for them."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Splits a template into plain text and actions, and each action into tokens."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Parses a template into a tree."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import Final, TypeAlias
 

@@ -1,7 +1,5 @@
 """Values as templates see them: what counts as true, and how they are written."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """One GET request on an open connection. Only the head of its response is read."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Sequence

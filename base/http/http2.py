@@ -4,8 +4,6 @@ The gRPC library takes nearly 0.1 ms for each message on an event loop. Transfer
 for each file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hpack import Decoder, Encoder, HPACKError

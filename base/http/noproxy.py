@@ -1,7 +1,5 @@
 """Which hosts `NO_PROXY` excepts from the proxy, as with every program in Go. Pure."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from yarl import URL

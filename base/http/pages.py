@@ -1,7 +1,5 @@
 """Requests a page as a browser would: with its redirects and their cookies. All input is a program's untrusted text."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import string

@@ -1,7 +1,5 @@
 """Requests through the proxy of the daemon's environment (`HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY`)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

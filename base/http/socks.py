@@ -1,7 +1,5 @@
 """The client's side of SOCKS5 (RFC 1928), with a user name and password (RFC 1929)."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket

@@ -1,7 +1,5 @@
 """URLs, as users and servers write them. Pure."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from yarl import URL

@@ -1,7 +1,5 @@
 """Messages between two processes of the daemon, in MessagePack."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -1,8 +1,6 @@
 """Connections between two processes without an address: each is a socket pair, and one end goes to the other process
 over a connection that both have already."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Coroutine

@@ -48,7 +48,7 @@ def get(
             client.request("GET", path, headers={"Host": host} if host else {})
             response = client.getresponse()
             return response.read().decode() if response.status == 200 else None
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
 
 

@@ -6,8 +6,6 @@ It needs valgrind. Unlike a time, the count hardly depends on the machine's load
 service with one version, with the access log on. TLS would add the same cost to each configuration.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import http.client

@@ -8,8 +8,6 @@ others. Files sealed by autolock stay sealed in the backup: the unlock key is ne
 Format: `SHOALBK1`, a salt, a nonce, then MessagePack sealed with AES-256-GCM under a key made by scrypt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

@@ -4,8 +4,6 @@ data.
 `shoal uninstall` and the package's removal remove the former unless containers run, and the data only on request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -5,8 +5,6 @@ another key for sending on encrypted networks. `rebalance`: the tasks of the swa
 on a manager; no task moves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.client.client import Client

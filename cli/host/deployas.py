@@ -3,8 +3,6 @@
 The modules are loaded first, because Python and Shoal may lie below a directory that only root can enter.
 """
 
-from __future__ import annotations
-
 import importlib
 
 import cli.main

@@ -1,7 +1,5 @@
 """`shoal install` makes the daemon a service of systemd, `shoal uninstall` takes it away again. Data stays."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

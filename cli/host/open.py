@@ -4,8 +4,6 @@ The web UI is served from here, on loopback, until Ctrl-C; the daemon may be rem
 a daemon with a page of its own (`--ui`) for a link instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import getpass
 import importlib

@@ -1,7 +1,5 @@
 """`shoal recover`: lists rebuilt records and unknown containers. Changes nothing without `--remove`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from api.client.client import Client

@@ -1,8 +1,6 @@
 """What `shoal install --replace-docker` adds to a host, and `shoal uninstall` removes: dockerd's unit names and its
 data directory, as symbolic links. Nothing of dockerd's is changed or removed."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

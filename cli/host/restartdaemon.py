@@ -4,8 +4,6 @@ Automatic updates reach all managers on the same day, and nobody is there to unl
 unlocked is unlocked again. Its key is only in the memory of this process meanwhile.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 

@@ -1,7 +1,5 @@
 """Prints the access logs of the HTTP proxies, for `shoal logs --access` and `shoal http logs`."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

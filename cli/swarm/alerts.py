@@ -1,7 +1,5 @@
 """`shoal alerts`: the swarm's problems, and who is told of them."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys
@@ -108,7 +106,7 @@ def _build_parser() -> Parser:
 def _parse_seconds(text: str) -> int:
     try:
         return int(text[:-1]) * 86400 if re.fullmatch(r"[0-9]+d", text) else parse_duration(text) // NS
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise argparse.ArgumentTypeError(f"invalid duration {text!r}: expected one like 90s, 2h or 3d") from None
 
 

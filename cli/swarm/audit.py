@@ -1,7 +1,5 @@
 """`shoal audit`: who changed what, from the audit logs of all nodes."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

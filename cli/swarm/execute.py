@@ -1,7 +1,5 @@
 """`shoal exec SERVICE -- COMMAND`: a command in a running task, on whichever node that is."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """`shoal forward SERVICE PORT`: a local port that leads to a port of a task, which need not be published."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import select
@@ -132,7 +130,7 @@ def _copy_both_ways(client: socket.socket, server: socket.socket) -> None:
                 if pending[sink]:
                     try:
                         pending[sink], moved = pending[sink][sink.send(pending[sink]) :], True
-                    except (BrokenPipeError, ConnectionResetError):
+                    except BrokenPipeError, ConnectionResetError:
                         pending[sink] = b""  # what the other side has sent still counts
                         reading.remove(source)
         if not moved:

@@ -1,7 +1,5 @@
 """`shoal http`: the routes, certificates and settings of the swarm's HTTP proxy."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`shoal logs STACK|SERVICE`: the output of all tasks, in the order of time."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

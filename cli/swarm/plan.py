@@ -1,7 +1,5 @@
 """`shoal plan -c compose.yaml STACK`: the changes of a `docker stack deploy`, before it runs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.client.stackplan import dry_run, evaluate, format_plan

@@ -1,7 +1,5 @@
 """`shoal ca rotate`, `shoal ca status`: a manager replaces the swarm's root certificate and key (ca/rotation.py)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.types.debug import RootCaStatus

@@ -1,7 +1,5 @@
 """`shoal stats`: the CPU and memory that services and nodes use now."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.types.history import NodeStats, ServiceStats, Stats

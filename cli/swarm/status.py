@@ -1,7 +1,5 @@
 """`shoal status [SERVICE]`: the state of service labels, which the docker CLI hides."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

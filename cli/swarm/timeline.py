@@ -1,7 +1,5 @@
 """`shoal timeline`: past events, failed tasks and problems."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from datetime import datetime

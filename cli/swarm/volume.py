@@ -1,7 +1,5 @@
 """`shoal volume`: list the swarm's volumes, move them, back them up, restore them, and fail over to a standby copy."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import sys
@@ -164,7 +162,7 @@ def _poll_resource(client: Client, path: str, kind: type[T], **query: object) ->
         poll.pause()
         try:
             return client.get(f"/swarm/volumes{path}", kind, None, **query)
-        except (Internal, NotFound, Unavailable):
+        except Internal, NotFound, Unavailable:
             if poll.expired:
                 raise
 

@@ -1,7 +1,5 @@
 """Waits for a service's tasks after its volumes have changed their node, or were replaced."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.client.client import Client

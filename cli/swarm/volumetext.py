@@ -1,7 +1,5 @@
 """The output of `shoal volume`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.types.volumeviews import (

@@ -1,7 +1,5 @@
 """`shoal wireguard`: encrypts all traffic of overlay networks between the nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 
@@ -75,7 +73,7 @@ def _restore_after_interruption(client: Client, restoration: WireGuardChange) ->
     """One request is enough: the managers finish the change without this command."""
     try:
         call_with_retries(lambda: client.request("POST", PATH, restoration))
-    except (ShoalError, KeyboardInterrupt):
+    except ShoalError, KeyboardInterrupt:
         command = f"shoal wireguard on --subnet {restoration.subnet} --port {restoration.port}"
         output.warn(f"interrupted: WireGuard may be off, and overlay networks may not work. To restore it: {command}")
     else:

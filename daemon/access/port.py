@@ -1,7 +1,5 @@
 """A manager's port for the clients of `shoal access`. It is open only while the swarm has such a client."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """The files of `--tlscert`, `--tlskey` and `--tlscacert`, which SIGHUP reloads."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """daemon.json as people save it: any Unicode form, whole numbers with a point, and faults reported with their line."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The settings for containers: taken out of flags and daemon.json, and read."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any

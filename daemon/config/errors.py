@@ -1,7 +1,5 @@
 """Collects configuration errors, so that the user sees all of them at once. Pure."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads the settings of garbage collection. Pure. All functions raise InvalidArgument naming the setting."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.errors import InvalidArgument

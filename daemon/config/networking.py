@@ -1,7 +1,5 @@
 """The network settings as the engine takes them, and the checks that involve several of them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, ip_address, ip_interface

@@ -3,8 +3,6 @@
 A configuration of dockerd gets a clear answer for each of its keys: served, without effect, or refused.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

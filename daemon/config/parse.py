@@ -1,8 +1,6 @@
 """Parses the values of settings, from flags or daemon.json. Pure. All functions raise InvalidArgument naming the
 setting."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re
@@ -39,7 +37,7 @@ def _validate_with(key: str, read: Callable[[str], object], text: Any) -> str:
 def parse_number(key: str, value: Any) -> int:
     try:
         return int(value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         raise InvalidArgument(f"{key}: {value!r} is not a whole number") from None
 
 

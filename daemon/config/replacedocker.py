@@ -1,7 +1,5 @@
 """The settings of a daemon that takes dockerd's place on its host (docs/guides/migrating.md)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 A value may come from a flag or from the file, not from both (as with dockerd). Unknown keys and flags are errors.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Sequence
 from functools import partial

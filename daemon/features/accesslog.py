@@ -1,7 +1,5 @@
 """The access logs of all nodes' HTTP proxies: a node's side, and the manager's, which merges them by time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
@@ -56,7 +54,7 @@ class Source:
 
 async def merge_logs(
     sources: Sequence[Source], services: Mapping[str, str], tail: int | None
-) -> AsyncGenerator[list[AccessMessage], None]:
+) -> AsyncGenerator[list[AccessMessage]]:
     """What the nodes have now, with a page of each in memory. `services`: names by id."""
     ready = deque[tuple[str, AccessEntry]](maxlen=tail)
     for source in sources:
@@ -108,7 +106,7 @@ class AccessLogs:
 
         await self._service.serve(member, {ACCESS_LOG_SERVICE: handle})
 
-    async def read(self, query: AccessQuery, *, follow: bool) -> AsyncGenerator[list[AccessMessage], None]:
+    async def read(self, query: AccessQuery, *, follow: bool) -> AsyncGenerator[list[AccessMessage]]:
         """From the nodes that run the proxy. Raises Unavailable."""
         sources: dict[str, Source] = {}
         tail = query.tail

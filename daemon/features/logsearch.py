@@ -1,7 +1,5 @@
 """Searches in the logs of all nodes: a node's side, and the manager's, which asks all nodes at once."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -43,7 +41,7 @@ class SwarmLogSearch:
 
         await self._service.serve(member, {LOG_SEARCH_SERVICE: handle})
 
-    def search(self, search: LogSearch, node: str = "") -> AsyncGenerator[LogSearchMessage, None]:
+    def search(self, search: LogSearch, node: str = "") -> AsyncGenerator[LogSearchMessage]:
         """Nodes are read as fast as the caller reads. Needs no leader. `node`: the ID of the only one to ask.
         Raises Unavailable."""
         nodes = self._service.require_nodes()
@@ -51,7 +49,7 @@ class SwarmLogSearch:
 
     async def _merge_matches(
         self, nodes: Nodes, asked: list[Node], search: LogSearch
-    ) -> AsyncGenerator[LogSearchMessage, None]:
+    ) -> AsyncGenerator[LogSearchMessage]:
         queue = asyncio.Queue[LogSearchMessage | None](QUEUED_MAX)
 
         async def search_all() -> None:
@@ -84,7 +82,7 @@ class SwarmLogSearch:
             await queue.put(replace(empty, missing=error.message))
 
 
-async def _search_remote(nodes: Nodes, node: Node, search: LogSearch) -> AsyncGenerator[LogMatches, None]:
+async def _search_remote(nodes: Nodes, node: Node, search: LogSearch) -> AsyncGenerator[LogMatches]:
     async with nodes.connect(node, LOG_SEARCH_SERVICE) as stream:
         await stream.send(search)
         while not (matches := await run_with_timeout(SILENCE_S, stream.receive(LogMatches))).done:

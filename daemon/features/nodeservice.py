@@ -1,7 +1,5 @@
 """Services that each node offers to the managers over the peer channel, and how a manager asks the nodes for them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -4,8 +4,6 @@ Every manager tells every node, and repeats that until the node has confirmed it
 node that is out of reach for a while leaves a process running.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

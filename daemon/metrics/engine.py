@@ -5,8 +5,6 @@ Times are kept during answers, and events at their publication; everything else 
 (`server.py`), which gets the text and nothing else.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import Counter

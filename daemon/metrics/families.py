@@ -1,7 +1,5 @@
 """Converts the daemon's counters to Prometheus metric families. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import accumulate
 

@@ -1,7 +1,5 @@
 """Prometheus metrics of the swarm's HTTP proxies and certificates. The leader has them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The metrics' server as an unprivileged process: it serves `GET /metrics`, and the daemon makes the text."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Prometheus metrics of a manager and its swarm. Loads nothing of managers on a host without one."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

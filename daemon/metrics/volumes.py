@@ -1,7 +1,5 @@
 """Metrics of backups and standby copies, from the managers' store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Serves `/swarm/site` on any manager."""
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec.structs import replace

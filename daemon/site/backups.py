@@ -4,8 +4,6 @@ A run is marked in the store before it starts, and its result after it ends. So 
 and the worst that a change of leader leaves behind is one more snapshot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

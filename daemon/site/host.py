@@ -1,7 +1,5 @@
 """What a backup and a restore use of this host: a directory to work in, and the image store."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -3,8 +3,6 @@
 They lack the tag of the volumes' snapshots, so the lists and the retention of the two kinds never meet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Each step first looks at what the swarm has, so an interrupted restore is finished by running it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Collection, Sequence

@@ -4,8 +4,6 @@ Workers get the repository's credentials for their volumes. The state has the ro
 with a key that only managers and the user have. That also shows that no worker has written it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """The data of a site's restore: what there is of each volume and directory, and the restores of the volumes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass

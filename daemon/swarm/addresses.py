@@ -3,8 +3,6 @@
 Only `interface_addresses` and `address_towards` read this machine. The other functions take the addresses as values.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import logging

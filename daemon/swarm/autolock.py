@@ -1,7 +1,5 @@
 """Autolock on a node: while the swarm has autolock, the manager's files are sealed with the swarm's present key."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Recognizes a clock that is too wrong for TLS. Pure."""
 
-from __future__ import annotations
-
 from base.clock import rfc3339nano
 from ca.certificates import BACKDATE_NS
 

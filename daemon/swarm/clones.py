@@ -1,7 +1,5 @@
 """Finds another host that runs as this node, as after a data root or a virtual machine was copied."""
 
-from __future__ import annotations
-
 from base.hostport import join_host_port, split
 from ca.identity import Identity
 from ca.tls import open_channel

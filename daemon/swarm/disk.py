@@ -1,7 +1,5 @@
 """Changes the files of a membership off the event loop, where a slow `fsync` would stop heartbeats and the API."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import ParamSpec, TypeVar

@@ -1,7 +1,5 @@
 """The engine as the swarm's executor sees it."""
 
-from __future__ import annotations
-
 import contextlib
 
 from api.errors import Conflict, NotFound

@@ -1,7 +1,5 @@
 """Pins a service to an image that was built or loaded on this manager, unless a registry has the image's name."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -148,7 +146,7 @@ class ImagePins:
         try:
             async with asyncio.timeout(REGISTRY_S):
                 config, _ = await self._registries.puller.fetch_config(name, decode_auth(auth), HOST)
-        except (ShoalError, TimeoutError):
+        except ShoalError, TimeoutError:
             return False
         return config != self._store.index.configs.get(build.id)
 

@@ -1,7 +1,5 @@
 """Image distribution in the daemon. The managers' part is loaded when the node becomes a member of a swarm."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The Swarm part of `docker info`, for a node with a membership."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.server.convert.swarm import cluster_info

@@ -5,8 +5,6 @@ a half-made membership (`state`). Later, a lost or damaged file removes nothing:
 (`returning`), or names the missing file until the user leaves the swarm.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

@@ -4,8 +4,6 @@
 promoted and demoted (`step`). `membership` decides when a member starts and stops.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import logging

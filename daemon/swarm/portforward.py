@@ -3,8 +3,6 @@
 It is made inside the container's network namespace, so it also reaches a program that listens only on loopback.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

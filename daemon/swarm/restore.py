@@ -1,8 +1,6 @@
 """This node's membership as read from its files at startup. The content of a lost `state.json` is found again
 elsewhere."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path
@@ -29,7 +27,7 @@ def was_completed(directory: Path, sealer: KeySealer) -> bool:
         whole = read_state(directory) is not None and _load_identity(directory, sealer) is not None
     except Unauthorized:
         whole = True
-    except (ShoalError, ValueError):
+    except ShoalError, ValueError:
         whole = False
     if whole:
         commit_membership(directory)

@@ -3,8 +3,6 @@
 `live_leader` is the check before a new cluster is forced. `SessionGuard` keeps a node with the swarm it was in.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path

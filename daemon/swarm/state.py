@@ -6,8 +6,6 @@ The directory of a membership is never removed because a file is missing. Only w
 anything.
 """
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 `membership` reports the events of the first table, `node` the events of the second, and both carry out the responses.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 

@@ -2,8 +2,6 @@
 do with one: a host of its own starts sooner without it, and in less memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """The API of single containers, served through tunnels to the clients of managers."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from weakref import WeakSet

@@ -1,7 +1,5 @@
 """Loads the loop on demand. Workers and single hosts do without it."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from collections.abc import Callable, Coroutine

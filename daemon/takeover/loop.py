@@ -1,7 +1,5 @@
 """Finds the deployments whose client has gone, and runs one program for each while this manager leads."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time
@@ -83,7 +81,7 @@ class TakeoverLoop:
     async def _take_over(self, store: Store, revision: StackRevision) -> None:
         try:
             order = await store.update(Component.CONTROL_API, partial(_lock, revision.id, secrets.token_hex(16)))
-        except (Unavailable, OutOfSequence):  # as at any change of leader
+        except Unavailable, OutOfSequence:  # as at any change of leader
             return
         if order is None:
             return

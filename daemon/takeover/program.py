@@ -1,7 +1,5 @@
 """Runs `cli.swarm.deploy.takeover` against this daemon."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Replaces advice of the command line that the user of a pasted Compose file cannot follow. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

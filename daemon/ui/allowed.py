@@ -4,8 +4,6 @@ So an attacker who controls the browser can do no more than the web UI can. This
 create services and containers. But the web UI can't read join tokens, build images or push them.
 """
 
-from __future__ import annotations
-
 import re
 
 _REF = r"[A-Za-z0-9][A-Za-z0-9_.-]*"

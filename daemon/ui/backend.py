@@ -4,8 +4,6 @@ The server reads what strangers send, so the backend trusts it with nothing: eac
 and can do only what the web UI can. The backend is a client of the daemon's API.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

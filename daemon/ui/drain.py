@@ -1,7 +1,5 @@
 """The plan of a drain: what happens to each service that has a task on the node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from api.client.aio import AsyncClient

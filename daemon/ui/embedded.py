@@ -4,8 +4,6 @@ Its server is an unprivileged process (`main.py`). The backend is in the daemon,
 socket of its own, like any client.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

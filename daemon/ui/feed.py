@@ -5,8 +5,6 @@ and `{"Past": […]}` has this host's earlier events. `{"Alone": …}` says why 
 in no swarm, or is no manager. `{"Lost": …}` says that the daemon does not answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 import urllib.parse

@@ -1,8 +1,6 @@
 """What users have changed in a stack since its last deployment. Such a change has no revision yet, so a rollback to the
 revision before the last one would undo more than the user expects. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

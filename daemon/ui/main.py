@@ -1,7 +1,5 @@
 """The web UI's server as an unprivileged process: it serves browsers, and has the backend in the daemon do the rest."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial

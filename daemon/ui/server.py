@@ -4,8 +4,6 @@ Scripts of other websites get no access. Browsers send the session cookie to thi
 for files needs a header that only scripts of the same origin can send. The API's own rules for browsers apply as well.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -3,8 +3,6 @@
 The key is part of the link that a user gets. The session's secret is in a cookie that scripts can't read.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 

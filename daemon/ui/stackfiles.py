@@ -4,8 +4,6 @@ The managers keep no Compose file, so a config of the swarm does. It belongs to 
 stack has the file of its last successful deployment, and that of a later one that has failed.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from typing import Final

@@ -4,8 +4,6 @@ The commands of `shoal` run as subprocesses, so that the web UI has the same che
 Without Compose, `docker stack deploy` reads a file, but never for a stack of `shoal deploy`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,8 +1,6 @@
 """A shell in a container, for a terminal in the browser. Binary messages carry input and output; a text message such as
 `100x24` sets the terminal's size."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

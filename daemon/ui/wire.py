@@ -4,8 +4,6 @@ The server sends an `ApiRequest`. The backend answers with a `Head`, and the pie
 piece is its end. For a terminal, both sides send pieces, which are the messages of the browser's websocket.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -1,7 +1,5 @@
 """`python -m lab.cluster`: play the scenarios of compose-test on a cluster of one's choice."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

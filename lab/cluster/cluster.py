@@ -1,7 +1,5 @@
 """The interface between scenarios and the hosts of a swarm."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

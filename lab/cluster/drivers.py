@@ -1,7 +1,5 @@
 """Drivers for clusters: namespaces of the lab, containers of docker-compose, and virtual machines of Vagrant."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -3,8 +3,6 @@
 Invariant: a fact always has a deadline, and an action never does; so no step waits for luck or for ever.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from pathlib import Path

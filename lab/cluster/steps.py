@@ -1,7 +1,5 @@
 """The phrases of scenarios. An action runs once. A fact returns a problem, or nothing when it holds."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """The command line of `script/trial`: what it checks and asks before it changes a host."""
 
-from __future__ import annotations
-
 import argparse
 import platform
 import shlex

@@ -1,7 +1,5 @@
 """What the trial itself reads and sets up on a host. `shoal node add` does the rest."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Removes what a trial has installed on a host, by the record of what the host had before. It can be repeated."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The trial's report, in Markdown. Pure."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence

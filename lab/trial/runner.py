@@ -1,7 +1,5 @@
 """Runs steps under the visitor, and records their results."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Sequence

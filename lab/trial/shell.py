@@ -1,7 +1,5 @@
 """Runs the trial's commands on the user's machine, apart from their own swarms and docker contexts."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

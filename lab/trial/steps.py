@@ -1,7 +1,5 @@
 """The trial's steps. Those of the first guide are read from it, so the trial shows whether the guide works."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Sequence

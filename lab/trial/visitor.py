@@ -1,7 +1,5 @@
 """Requests the site while a step runs."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

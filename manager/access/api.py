@@ -1,7 +1,5 @@
 """Serves `/swarm/access` on any manager: reads here, and writes at the leader."""
 
-from __future__ import annotations
-
 from api.types.access import ApiClient, ClientBody, ClientView, GrantsBody, IssuedCertificate
 from base.clock import NS, rfc3339nano
 from manager import operations as ops

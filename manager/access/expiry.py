@@ -1,7 +1,5 @@
 """Announces the expiry of client certificates. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The leader's operations on clients."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Iterable

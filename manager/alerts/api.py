@@ -1,7 +1,5 @@
 """Serves `/swarm/alerts` on any manager: reads here, and writes at the leader."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 

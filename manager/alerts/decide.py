@@ -7,8 +7,6 @@ Invariant: a fault is opened or closed in the same change of a mailbox that queu
 repeats nor forgets one.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """A message in the format of each type of receiver. Users' text stays text in all of them. Pure."""
 
-from __future__ import annotations
-
 import base64
 import html
 import re

@@ -4,8 +4,6 @@ The leader keeps each receiver's mailbox in the Raft log. A manager without a le
 manager reports that fault and its consequences by itself, and keeps its mailboxes for them in a file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

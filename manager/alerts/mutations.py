@@ -1,7 +1,5 @@
 """The leader's operations on receivers, settings and silences."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

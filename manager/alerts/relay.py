@@ -1,7 +1,5 @@
 """Has another manager deliver a message when the leader cannot."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

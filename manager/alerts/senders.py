@@ -1,7 +1,5 @@
 """Delivers one message, or one heartbeat. No error names any part of a destination, or quotes a response."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import smtplib

@@ -1,7 +1,5 @@
 """Checks users' receivers, settings and silences. Raises InvalidArgument, which never quotes an address. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import Final

@@ -1,8 +1,6 @@
 """The allocator's shell: networks get their pools, nodes their ingress endpoint, services their endpoint; and NEW tasks
 of an allocated service get their addresses and become PENDING."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 from ipaddress import IPv4Address

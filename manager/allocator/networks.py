@@ -5,8 +5,6 @@ task its addresses while it may run, a node its ingress endpoint's. So an addres
 holder's end, and none can leak. `reuse.py` says when a free address may be given out again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network

@@ -1,8 +1,6 @@
 """Published ports. Each has a single owner; without a number from the user, a port comes from the dynamic range.
 Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 
 import msgspec

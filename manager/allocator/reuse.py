@@ -4,8 +4,6 @@ Invariant: when a container or a service gets an address, each node that may sti
 address in its `stale_addresses`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import NamedTuple

@@ -6,8 +6,6 @@ out. A return to an image on the list is a rollback, whichever command makes it,
 rolls a service back also puts its target on the list (`record_rollback`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

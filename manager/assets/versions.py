@@ -1,7 +1,5 @@
 """The versions that a service runs side by side, for the HTTP proxy. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ usage, and shrinks only after minutes of lower usage. Tasks without metrics are 
 other.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ heartbeats.
 What was seen is in memory alone: a new leader looks for as long as any leader does before it changes a number.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

@@ -1,7 +1,5 @@
 """Bootstraps a new swarm: its root CA, its join tokens, and its first manager."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

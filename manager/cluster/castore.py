@@ -1,7 +1,5 @@
 """The store as seen by the CA: the roles for certificates, and the records of issued certificates."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api import errors

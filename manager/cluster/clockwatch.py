@@ -1,7 +1,5 @@
 """Makes sure that the store learns of a corrected clock (`manager.store.futuretimes`), also in an idle swarm."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

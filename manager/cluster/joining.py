@@ -1,7 +1,5 @@
 """How a manager joins and leaves Raft, and reports a new address: its own requests, and the handlers for others'."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

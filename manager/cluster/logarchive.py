@@ -4,8 +4,6 @@
 autolock, the lock file that opens those keys (`.lock`). So it is protected as the live log was. Every call blocks.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The names of a Raft log's files. Imports nothing heavy, so that `shoal doctor` can use it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raft.storage.highwater import SUFFIX as MARK

@@ -4,8 +4,6 @@ Runs on the leader. Invariant: a Raft id belongs to a single node for ever. A no
 its old self may have voted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets
@@ -242,7 +240,7 @@ class Membership:
             try:
                 await change()
                 return
-            except (NotLeader, LeadershipLost):
+            except NotLeader, LeadershipLost:
                 raise
             except errors.Unavailable as error:
                 log.info("manager membership change delayed reason=%s", error)

@@ -5,8 +5,6 @@ to six seconds. Here `ElectionTick` counts thirds of a second, `HeartbeatTick` f
 s. With these, a single late heartbeat costs no election, and managers at rest cost little.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from api.types.swarm import RaftConfig as Wished

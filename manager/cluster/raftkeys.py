@@ -4,8 +4,6 @@ A key is durable before its first use, and stays until a load of the log has sho
 records how its keys are wrapped: plain, or sealed while the swarm has autolock (`ca.autolock`).
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -128,7 +126,7 @@ def reseal_keys(stored: bytes, sealer: KeySealer) -> bytes | None:
     try:
         content = decoding.from_json(stored, _File)
         keys = sealer.unseal(content.sealed) if content.wrapped == LOCKED else msgspec.json.encode(content.keys)
-    except (msgspec.MsgspecError, Unauthorized):
+    except msgspec.MsgspecError, Unauthorized:
         return None
     return msgspec.json.encode(_File(wrapped=LOCKED, sealed=sealer.seal(keys)))
 

@@ -4,8 +4,6 @@ again with a single manager.
 The leader puts the other managers' records right (`Membership._demote_removed_members`): they become workers.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from pathlib import Path
@@ -74,7 +72,7 @@ def lay_log_aside(state_dir: Path, clock: Clock, sealer: KeySealer | None = None
     logarchive.set_aside(state_dir)
     try:
         raft_keys(state_dir, clock, sealer)
-    except (Internal, Unauthorized):
+    except Internal, Unauthorized:
         raftkeys.set_aside(state_dir / CERTIFICATES)
 
 
@@ -95,7 +93,7 @@ def read_manager_addresses(state_dir: Path, clock: Clock, sealer: KeySealer | No
             members = recovery.latest_membership(storage.load()).all() if raft_id is not None else {}
         finally:
             storage.close()
-    except (ShoalError, sqlite3.Error):
+    except ShoalError, sqlite3.Error:
         return "", []
     return members.get(raft_id or 0, ""), [addr for member, addr in members.items() if member != raft_id]
 

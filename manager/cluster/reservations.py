@@ -3,8 +3,6 @@
 Otherwise the reserved members would run on without counting as serving, and hold up every update of their services.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 from functools import partial

@@ -4,8 +4,6 @@ A demoted manager stays a manager until Raft has let it go: after an earlier sto
 its removal.
 """
 
-from __future__ import annotations
-
 from api.types.objects import Node
 
 

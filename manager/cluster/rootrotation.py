@@ -3,8 +3,6 @@
 All progress is in the store (ca/rotation.py), so a new leader goes on from there.
 """
 
-from __future__ import annotations
-
 import logging
 
 from api import errors

@@ -4,8 +4,6 @@ Only growth is refused, so a service that an earlier release has stored beyond a
 down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sized
 from typing import NamedTuple
 

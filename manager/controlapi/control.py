@@ -3,8 +3,6 @@
 Satisfies `api.server.backends.ControlBackend` structurally.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, Protocol
@@ -69,13 +67,13 @@ class DryRun(Leader, Protocol):
 class Logs(Protocol):
     """The tasks' logs, wherever the tasks run."""
 
-    def read(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage, None]: ...
+    def read(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage]: ...
 
 
 class OverviewWatch(Protocol):
     """The swarm at a glance."""
 
-    def read(self) -> AsyncGenerator[bytes, None]: ...
+    def read(self) -> AsyncGenerator[bytes]: ...
 
     async def evaluate_problems(self) -> list[Problem]: ...
 
@@ -364,7 +362,7 @@ class Control:
     async def get_task(self, ref: str) -> Task:
         return self._overview_watch.with_reasons([find_task(await self._store_view(), ref)])[0]
 
-    def logs(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage, None]:
+    def logs(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage]:
         """As `manager.logs.ServiceLogs.read`."""
         return self._logs.read(wanted)
 
@@ -403,7 +401,7 @@ class Control:
 
     # --- the whole swarm ----------------------------------------------------------------------------------------
 
-    def overview(self) -> AsyncGenerator[bytes, None]:
+    def overview(self) -> AsyncGenerator[bytes]:
         """As `manager.overview.watch.OverviewWatch.read`."""
         return self._overview_watch.read()
 

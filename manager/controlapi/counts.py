@@ -1,7 +1,5 @@
 """Numbers of a service's tasks for `docker service ls`: running, requested, and completed. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.types.objects import Service, Task, TaskCounts, TaskState

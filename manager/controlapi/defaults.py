@@ -1,7 +1,5 @@
 """The swarm's settings where the user names none: Docker's. Pure."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.types.swarm import (

@@ -1,7 +1,5 @@
 """The feature levels of a swarm's managers during an upgrade (`api.types.levels`). Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.errors import NotSupported

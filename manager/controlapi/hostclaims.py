@@ -3,8 +3,6 @@
 Such a client can take a name before anyone else uses it, with a route that is idle until it scales or rolls back.
 """
 
-from __future__ import annotations
-
 from api.errors import Conflict
 from api.rules.access.grants import Scope
 from api.rules.labels.httplabels import hosts_of

@@ -3,8 +3,6 @@
 `ref` is tried as an id, then as a name, then as a unique prefix of an id.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol, TypeVar
 

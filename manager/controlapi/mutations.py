@@ -3,8 +3,6 @@
 Each `_x` function gets the batch and the operation: it checks against the state, puts, and returns the response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 

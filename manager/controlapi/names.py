@@ -1,7 +1,5 @@
 """A name for a nameless service: `swift_harbor`."""
 
-from __future__ import annotations
-
 import secrets
 
 _FIRST_WORDS = (

@@ -4,8 +4,6 @@ Source: v1.24 section 3.5 "Create a network", "Remove a network"; section 3.9 (4
 services"). Texts are dockerd's, if clients know them.
 """
 
-from __future__ import annotations
-
 from ipaddress import IPv4Network
 from itertools import pairwise
 

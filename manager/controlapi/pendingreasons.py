@@ -1,7 +1,5 @@
 """Why tasks of a service don't run yet, and since when. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from api.rules.wording.hints import hint_for_task

@@ -1,7 +1,5 @@
 """Whether a service may have the published ports that it asks for. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """The swarm's root under `docker swarm ca` and `docker swarm update`. Pure but for new keys."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.errors import InvalidArgument, NotSupported

@@ -4,8 +4,6 @@ Texts are dockerd's. Both kinds have the same life: only labels ever change, and
 removed.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Changes of the swarm's spec. Pure but for new keys."""
 
-from __future__ import annotations
-
 from typing import Any, TypeVar
 
 import msgspec

@@ -3,8 +3,6 @@
 Source: v1.24 sections 3.7 to 3.10; texts are dockerd's, if clients know them.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """When a job starts a new iteration. Pure."""
 
-from __future__ import annotations
-
 from api.types.objects import JobStatus, Node, Service
 from api.types.swarm import ServiceSpec
 from manager.cron import schedule as cron

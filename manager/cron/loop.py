@@ -1,8 +1,6 @@
 """Begins the runs of services with a cron schedule. The decision and the new run are a single transaction, so no run
 begins twice, whoever leads."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

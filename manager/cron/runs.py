@@ -5,8 +5,6 @@ Each run has its own `ForceUpdate` number, which tells its tasks from those of e
 and records its end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Cron schedules of services: their labels, and the times that they name. Pure."""
 
-from __future__ import annotations
-
 import contextlib
 import zoneinfo
 from collections.abc import Iterable, Iterator, Mapping
@@ -152,7 +150,7 @@ def _parse_interval(name: str, text: str) -> int:
     """In whole seconds, and at least one, as in swarm-cronjob."""
     try:
         interval = parse_duration(text.removeprefix(_EVERY).strip())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         interval = 0
     if not 0 < interval < 1 << 60:
         raise InvalidArgument(f"label {name}: {text!r} is not a valid interval. Example: '@every 1h30m'")

@@ -1,7 +1,5 @@
 """What a restore does with the snapshots of failed backups. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.types.volumepeers import Snapshot

@@ -11,8 +11,6 @@ nodes of the last four, and follows their moves, so that the slot returns to the
 another of its present volumes since.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import count
 from typing import Final

@@ -4,8 +4,6 @@ A program such as RabbitMQ files its data under its host name. Compose restarts 
 A swarm replaces the task, so the name is stored with the data, and also outlasts a rename and a restore.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Which records of locations to store, and when they expire. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The nodes that a task may get, by the location of its service's data and by the volumes of other replicas. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

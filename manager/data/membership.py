@@ -4,8 +4,6 @@ A volume that a new spec drops still moves with the others, so a rollback finds 
 has accepted another one in its place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Finds recorded mounts by their path or their place. A service may have thousands, so no search reads all. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

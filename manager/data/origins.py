@@ -4,8 +4,6 @@ Standby copies and snapshots carry the origin of each volume and directory. They
 only if that is the present one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from api.types.objects import Service

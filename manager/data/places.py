@@ -1,7 +1,5 @@
 """The places of a spec: the volumes and directories in which its tasks keep data. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple

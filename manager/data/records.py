@@ -5,8 +5,6 @@ service gets no label `shoal.volumes`, so a location keeps it on its node. Only 
 subpaths, so they cause no fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Whether the replicas of one service may write to the same data. `writers.py` has that for two services. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.rules.labels import httplabels

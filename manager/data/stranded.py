@@ -4,8 +4,6 @@ Clients have reached both replicas under one name, so that volume may have write
 recorded when the replica is scaled away, and is a fault until the node reports that the data is gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from api.types.labelstate import SlotStatus

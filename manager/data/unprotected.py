@@ -1,7 +1,5 @@
 """The volumes that no label protects. Their services may start anywhere, as in Docker. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

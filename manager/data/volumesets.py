@@ -1,7 +1,5 @@
 """Where a task with `shoal.volumes` or `shoal.backup` may run: on the node with its current volumes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 

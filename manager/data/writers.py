@@ -1,7 +1,5 @@
 """Which services may write to the same data. The plan, the scheduler and the fault `two-writers` all ask here. Pure."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

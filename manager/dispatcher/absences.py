@@ -1,7 +1,5 @@
 """Records whether the absences of a node are planned. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

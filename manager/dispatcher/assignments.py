@@ -4,8 +4,6 @@ Invariant: after applying every message in order, the node's set is exactly its 
 node's own status reports are not sent back to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -3,8 +3,6 @@
 Every message after the first is an increment. A long increment is split, and only its last part carries the index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 A node takes the parts of a message together: a complete assignment is complete or absent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ The host that has the session keeps it, and the other is refused. A refusal alon
 have moved and left a dead connection behind. The proof is a sign of life from the first host after the second has come.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from api import errors

@@ -3,8 +3,6 @@
 Only the leader serves: elsewhere every call fails Unavailable and names the leader, so agents move on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable

@@ -8,8 +8,6 @@ A new leader knows of no acknowledgement, and the nodes are still on their way t
 waits for nodes without a stream.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ to itself, derived from the others' secrets. So it can read no packets to other 
 of no use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 import msgspec

@@ -5,8 +5,6 @@ full grace before any judgement, except the leader before it, whose silence it k
 manager itself was away (stopped, starved, its machine asleep) counts against nobody.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

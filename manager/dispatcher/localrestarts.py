@@ -1,7 +1,5 @@
 """What the leader tells a node about restarts without a manager (`api.rules.specs.localrestarts`). Pure."""
 
-from __future__ import annotations
-
 from api.rules.specs.localrestarts import is_eligible
 from api.types.labels import STANDBY
 from api.types.objects import Service, Task

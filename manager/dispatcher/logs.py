@@ -4,8 +4,6 @@ The messages of a node's session name the wanted logs. For each reader the node 
 once the reader has taken the lines. So the leader never has more of a log in memory than a single call of each node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque
@@ -121,7 +119,7 @@ class Subscription:
             self.nodes.pop(node_id, None)
             self._news.set()
 
-    async def messages(self) -> AsyncGenerator[LogsMessage, None]:
+    async def messages(self) -> AsyncGenerator[LogsMessage]:
         """The nodes' lines to their end. Raises the error that ended the subscription."""
         try:
             while True:
@@ -195,7 +193,7 @@ class LogBroker:
             LOGS_PUBLISH: (NODES, self.publish),
         }
 
-    async def subscribe(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage, None]:
+    async def subscribe(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage]:
         """Closing the generator ends the reading on all nodes. Raises Unavailable unless this manager leads."""
         self._require_leader()
         subscription = Subscription(wanted)

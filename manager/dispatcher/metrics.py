@@ -1,7 +1,5 @@
 """Metrics of a dispatcher's work."""
 
-from __future__ import annotations
-
 import msgspec
 
 from base.histogram import DurationHistogram

@@ -7,8 +7,6 @@ a node's present and its requested state is a comparison of identities.
 Invariant: after `refresh`, the result of `wanted` depends only on the objects named by `needs`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 They travel with heartbeats and not with assignments, so that a node that joins does not wake all others.
 """
 
-from __future__ import annotations
-
 from api.rules.network.nodeaddresses import digest_of, normalize
 from api.types.objects import Node
 from api.types.usage import NodeUsage

@@ -3,8 +3,6 @@
 A secret or config never changes, so a node gets each once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from api.rules.labels import secretenv

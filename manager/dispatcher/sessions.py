@@ -1,7 +1,5 @@
 """Sessions: each node has at most one, with a new id each time. Pure bookkeeping; streams ask `ended`."""
 
-from __future__ import annotations
-
 from api import errors
 from api.types.usage import NodeUsage, TaskUsage
 from base.ids import swarm_id

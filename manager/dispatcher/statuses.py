@@ -1,7 +1,5 @@
 """Task statuses on their way into the store: gathered for a moment, committed together, acknowledged once durable."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,8 +1,6 @@
 """Requests to nodes to open a tunnel to a manager, for a client that wants to reach a container there. Requests go with
 the next message of the node's session, and are forgotten soon after."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from api.errors import Unavailable

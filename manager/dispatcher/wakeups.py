@@ -3,8 +3,6 @@
 If each stream watched the store itself, a thousand nodes would look at every change of every task.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterable, Iterator

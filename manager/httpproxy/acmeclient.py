@@ -3,8 +3,6 @@
 Imported on first use: the library takes memory that most managers never need.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import ssl
@@ -106,7 +104,7 @@ class AcmeClient:
                 try:
                     response = self._post(url, _ReplacingOrder(identifiers=identifiers, replaces=replaces))
                     return str(response.headers["Location"])
-                except (messages.Error, errors.ClientError):  # such as alreadyReplaced, after a failed order
+                except messages.Error, errors.ClientError:  # such as alreadyReplaced, after a failed order
                     if self._status == 429:
                         raise
             return str(self._post(url, messages.NewOrder(identifiers=identifiers)).headers["Location"])
@@ -176,7 +174,7 @@ class AcmeClient:
         challenge = messages.ChallengeBody.from_json(offered)
         try:
             self._client.answer_challenge(challenge, challenge.chall.response(self._key))
-        except (messages.Error, errors.Error):
+        except messages.Error, errors.Error:
             if self._status != 409:  # an earlier attempt, or an earlier leader, has answered it
                 raise
         self._answered.add(offered["url"])
@@ -225,7 +223,7 @@ def retry_after_s(header: str, now_s: float) -> float:
     """The delay in a Retry-After header, which has seconds or a date; 0 for anything else."""
     try:
         return max(float(int(header)) if header.isdecimal() else parsedate_to_datetime(header).timestamp() - now_s, 0)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0
 
 

@@ -1,7 +1,5 @@
 """Whether the swarm can serve a service's routes, and whether the proxy's ports are free. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from difflib import SequenceMatcher

@@ -1,7 +1,5 @@
 """The secret of `shoal.http.tls=dns:NAME`: a DNS provider of lego, and its credentials. Pure."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final

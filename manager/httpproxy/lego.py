@@ -4,8 +4,6 @@ lego runs as an unprivileged user, in a directory in memory. It gets the swarm's
 it never sees the certificate's key.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Runs this manager's `lego` as an unprivileged user, and finds out what it supports."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import mmap

@@ -1,7 +1,5 @@
 """The leader's loop that keeps a current certificate in the store for each host name with a route."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import logging

@@ -5,8 +5,6 @@ order, so a certificate is never issued twice. If a leader dies between placing 
 order is never validated, and expires.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Which host names need a new certificate, and when. Pure."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial

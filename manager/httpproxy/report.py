@@ -1,7 +1,5 @@
 """The state of routes, certificates and proxies, for the commands, the doctor and the web UI. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

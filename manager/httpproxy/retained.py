@@ -1,7 +1,5 @@
 """A service's routes with the access control that its earlier tasks still need (`manager.spec.protection`). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import ip_network
 

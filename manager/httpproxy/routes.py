@@ -1,7 +1,5 @@
 """The routes of services, in the form for nodes. Pure."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The operator's changes of the HTTP proxy (`shoal http`). Run on the leader."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress

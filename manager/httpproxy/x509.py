@@ -1,7 +1,5 @@
 """Keys and certificates of web sites: reads those of users and ACME servers, and issues those of the internal CA."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 from collections.abc import Iterable
@@ -52,13 +50,13 @@ def read_bundle(data: bytes) -> Bundle:
     try:
         chain = x509.load_pem_x509_certificates(data)
         public_keys = [certificate.public_key() for certificate in chain]
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         raise ValueError("it has no readable certificate in PEM format") from None
     try:
         key = serialization.load_pem_private_key(
             data, None, unsafe_skip_rsa_key_validation=True
         )  # it signs nothing here
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise ValueError("it has no private key in PEM format without a passphrase") from None
     strong_rsa = isinstance(key, rsa.RSAPrivateKey) and key.key_size >= 2048
     if not strong_rsa and not (isinstance(key, ec.EllipticCurvePrivateKey) and key.curve.name in _CURVES):
@@ -179,7 +177,7 @@ def _dns_names_of(certificate: x509.Certificate) -> tuple[str, ...]:
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
         return ()
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         raise ValueError("the extensions of its first certificate are not readable") from None
     return tuple(name.lower() for name in extension.value.get_values_for_type(x509.DNSName))
 

@@ -4,8 +4,6 @@ All but the order of recent downloads, and which nodes decline spare copies, fol
 nothing to rebuild.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Which build a service is pinned to after a creation or an update. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Which images the services need, which nodes keep copies, and which nodes may have an image. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Sequence
 from functools import lru_cache

@@ -3,8 +3,6 @@
 With a copy, such a service survives the loss of its host while the registry is down, or its login has expired.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """How many tasks keep serving while nodes are drained (`shoal.min-available`), and for how long a drain waits. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ The default is derived here and stored in no spec. So it replaces no task, needs
 rules for placement and sharing, which read only labels.
 """
 
-from __future__ import annotations
-
 import posixpath
 from typing import Final
 

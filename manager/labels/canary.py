@@ -1,7 +1,5 @@
 """The labels `shoal.canary` and `shoal.promote`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,8 +1,6 @@
 """Names and values of the labels for features without a field in the API. Pure. Read by the loops, checked by the
 control API."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 
@@ -69,7 +67,7 @@ def parse_bounded_duration(text: str, most_ns: int) -> int | None:
     """A label's value in ns; None for anything but a duration from 0 to `most_ns`."""
     try:
         value = parse_duration(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return value if 0 <= value <= most_ns else None
 

@@ -1,7 +1,5 @@
 """Start order: services that depend on others (`shoal.after`). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

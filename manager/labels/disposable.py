@@ -1,7 +1,5 @@
 """The label that declares a service's data disposable, so that it needs no backup. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from api.errors import InvalidArgument

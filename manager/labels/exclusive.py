@@ -1,7 +1,5 @@
 """The label `shoal.exclusive`: no task of a slot starts while an earlier one may still run. Pure."""
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument
 from api.types.lease import EXCLUSIVE
 from api.types.swarm import ServiceSpec

@@ -1,7 +1,5 @@
 """The label `shoal.follow`: which secrets and configs are versions of each other. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

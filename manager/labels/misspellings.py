@@ -4,8 +4,6 @@ A deployment refuses them, so the rule is much narrower than the suggestions in 
 as `shop.volumes`, and a user's own, such as `shoal.team`, must pass.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import islice
 from typing import Final

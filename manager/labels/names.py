@@ -3,8 +3,6 @@
 Such objects are accepted, because programs may send them. They get a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 from itertools import islice

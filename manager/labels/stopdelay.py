@@ -1,8 +1,6 @@
 """`shoal.stop-delay`: a task leaves service discovery and the load balancers, and then runs this long before it is
 stopped. Proxies that poll for tasks, and clients that cache names, have time to notice. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Each has a module that reads it. An entry here has it checked when a service is created or updated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 

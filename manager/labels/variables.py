@@ -1,7 +1,5 @@
 """The secrets that the labels `shoal.env.*` name. Pure."""
 
-from __future__ import annotations
-
 from api.rules.labels import secretenv
 from api.types.labels import STACK_LABEL
 from api.types.secret import Config, Secret

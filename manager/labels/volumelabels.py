@@ -1,7 +1,5 @@
 """The labels for volumes that move, standby copies and backups. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeVar

@@ -1,7 +1,5 @@
 """Release 0.1.0 stored no state for `shoal.canary`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

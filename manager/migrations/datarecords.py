@@ -4,8 +4,6 @@ Those releases inferred from specs and times who may share data. That inference 
 stops no task and opens no fault, and a fault about a real second writer stays open.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ They change nothing the second time. A leader runs them as transactions, so all 
 it starts a loop or serves an operation.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.types.objects import Node, Service

@@ -11,8 +11,6 @@ Invariants, so that moving is never worse than staying:
 Past moves are read from the tasks themselves (`moved_from`), so a new leader keeps to the same budget.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Final

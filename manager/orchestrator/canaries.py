@@ -1,7 +1,5 @@
 """Which slots have the unpromoted spec while a canary waits. All others follow the promoted spec. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -12,8 +12,6 @@ The second and third end at a deadline. Meanwhile the task has an `Eviction` wit
 at READY until it has a node on which it shares no data with the task.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final
 

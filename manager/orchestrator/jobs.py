@@ -9,8 +9,6 @@ Each update of a job begins a new iteration, in which a slot waits until its ear
 service that is no job is planned in the same way, with all tasks of a run at once (`manager.cron.runs`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import count, islice

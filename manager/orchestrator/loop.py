@@ -3,8 +3,6 @@
 A service is looked at after a change of itself, its tasks or its nodes, and at the time requested by its last plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 

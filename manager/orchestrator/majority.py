@@ -4,8 +4,6 @@ Updates, drains and constraints each plan a slot without regard to the others. T
 combination of them stops a member that the majority needs. Such a stop waits without a time limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ Replicated services keep `replicas` numbered slots; global services keep a slot 
 runs have a plan of their own.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Collection, Mapping, Sequence
 from itertools import chain, islice

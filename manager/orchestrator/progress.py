@@ -1,7 +1,5 @@
 """The progress of an update or a rollback. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

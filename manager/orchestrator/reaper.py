@@ -3,8 +3,6 @@
 Invariant: a task that may still run somewhere is never deleted: its node would hear of the stop too late.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 

@@ -5,8 +5,6 @@ The orchestrator does the rest, as in an update: the new task is prepared, the o
 the order `start-first` the new task runs before the old one stops (`eviction.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ They read nothing but the slot's tasks in the store, so a new leader goes on fro
 RestartPolicy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -8,8 +8,6 @@ stopped here; if the node returns, it holds the new task back itself (`worker.ex
 cases, and plans the rest of the slot here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ over. That depends on no clock: it holds until a task of the slot, a node, or mo
 Stored objects are immutable, so an unchanged task is recognized by its identity.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgspec

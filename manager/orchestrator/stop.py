@@ -3,8 +3,6 @@
 They stay in the history of their slots, so each slot keeps its number, its node and its logs until the start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ While there was no leader, a new task may have crashed within the time for which
 that went on at once would complete the update, and stop the old tasks, just before it hears of that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 

@@ -6,8 +6,6 @@ An update with too many failures pauses, goes on, or goes back to the spec befor
 Source: v1.24 section 3.9, UpdateConfig, and its later additions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Where the proxies send the requests for a URL, as far as the store knows. Pure."""
 
-from __future__ import annotations
-
 import re
 
 from api.rules.labels import httplabels

@@ -3,8 +3,6 @@
 A feature adds its section here, to `ServiceReport`, and to `SECTIONS` in `cli/swarm/status.py`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The summaries of objects in the overview of a swarm (`manager/overview/watch.py`). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.rules.labels import httplabels

@@ -5,8 +5,6 @@ Messages are delivered in the order of their creation, each from the store's sta
 about an object is right, and a reader just replaces the object.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
@@ -91,7 +89,7 @@ class OverviewWatch:
             for reader in self._readers:
                 reader.end()
 
-    async def read(self) -> AsyncGenerator[bytes, None]:
+    async def read(self) -> AsyncGenerator[bytes]:
         """Messages in JSON, for as long as this node is a manager. Raises Unavailable after the manager's end."""
         if self._ended:
             raise Unavailable("this manager is stopping")

@@ -1,7 +1,5 @@
 """Problems of the notifications themselves. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.types.alerts import SETTINGS_ID, AlertReceiver, AlertSettings

@@ -1,7 +1,5 @@
 """Puts problems below the problem that causes them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

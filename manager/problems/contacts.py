@@ -1,7 +1,5 @@
 """Asks the other managers whether they have a leader."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Problems of the paths that carry overlay traffic between nodes, from the nodes' probes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from api.rules.network import pools

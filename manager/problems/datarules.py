@@ -1,7 +1,5 @@
 """The rules about data that plain `docker` commands have broken: a second writer, or a change of data. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Names the deployment with which a problem began, because a rollback is then the fastest remedy. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Problems of tasks that end by themselves: crash loops, and failed or overdue runs of jobs and schedules. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

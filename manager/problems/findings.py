@@ -1,7 +1,5 @@
 """What the rules have last found in the store, and which services have to be judged again. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Problems from the checks that nodes run on their own hosts. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

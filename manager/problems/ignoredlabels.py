@@ -1,7 +1,5 @@
 """Problems of `shoal.*` labels without effect on secrets, configs, networks and nodes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

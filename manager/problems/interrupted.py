@@ -1,7 +1,5 @@
 """Deployments whose client has gone, so that no command has told anybody their result. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from api.rules.labels import httplabels

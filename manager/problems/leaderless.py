@@ -1,7 +1,5 @@
 """What a manager without a leader sees by itself. Its copy of the store may be out of date. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 import msgspec

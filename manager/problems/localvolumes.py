@@ -1,7 +1,5 @@
 """Tasks whose data is on their node's own disk, and those that have left it behind. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Each manager asks the leader, which may be itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any

@@ -4,8 +4,6 @@ The other rules mostly say why. This module raises their problems to the level `
 none of them explains, such as a wait for another service or a slow recovery.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 

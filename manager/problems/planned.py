@@ -1,7 +1,5 @@
 """Whether something is under way that will end a service's outage without the user's help. Pure."""
 
-from __future__ import annotations
-
 from api.rules.specs.constraints import meets_placement
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.objects import Node, NodeState, Service, TaskState

@@ -4,8 +4,6 @@ Each manager judges its own copy of the store, so one without a quorum still has
 log: followers copy the leader's, and each manager keeps them in a file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """Problems of the routing mesh's ports, from the nodes' reports. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from api.rules.labels.publishing import PREFIX, TAKE_PORTS, taken_ports

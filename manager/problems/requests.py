@@ -10,8 +10,6 @@ Some requests count neither way: those that the proxy refuses or redirects, thos
 those that are left over from a hang that has ended.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

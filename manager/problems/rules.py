@@ -3,8 +3,6 @@
 Whatever only takes its time is no problem: a start, a download of an image, a step of an update.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Final

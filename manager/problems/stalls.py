@@ -1,7 +1,5 @@
 """Schedules, backups and updates that get nowhere, whatever the reason. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

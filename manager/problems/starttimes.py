@@ -3,8 +3,6 @@
 Every manager keeps these times, so a new leader continues where the old one stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """One member of a replicated service is backed up. Its slot is the only one with a `BackupStatus`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import replace

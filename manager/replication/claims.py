@@ -1,7 +1,5 @@
 """Whether a member's volume that only its node remembers becomes a member again. Pure."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.types.labelstate import SlotStatus

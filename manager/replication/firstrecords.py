@@ -7,8 +7,6 @@ The sets of a service that such a leader has removed count as equally new. A cla
 service's name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

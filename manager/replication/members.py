@@ -1,7 +1,5 @@
 """Which members of a replicated service serve, and how many have to. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from api.types.nodelabels import STOPPING_MEMBERS_LABEL

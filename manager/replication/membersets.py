@@ -4,8 +4,6 @@ A set keeps its slot number for life. A service takes its slots from the sets, s
 a removal. The plan of a deployment, the orchestrator, the scheduler and the volume loop all ask `find`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple

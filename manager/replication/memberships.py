@@ -3,8 +3,6 @@
 Scaling, a rename and a removal record nothing themselves. Data becomes outdated only because other members serve.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ The client names their tasks in a label of the node. The reboot ends those tasks
 if the client has died meanwhile.
 """
 
-from __future__ import annotations
-
 from api.errors import Conflict
 from api.types.objects import Node, Service, Task
 from manager.labels.definitions import is_replicated

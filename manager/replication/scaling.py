@@ -1,7 +1,5 @@
 """Which members a replicated service keeps when it shrinks, and which ones it gets when it grows. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from api.types.objects import Service

@@ -3,8 +3,6 @@
 Otherwise they could form a cluster of their own, and outvote the one that has the data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from msgspec.structs import replace

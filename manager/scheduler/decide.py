@@ -8,8 +8,6 @@ the fewest tasks of the service comes first.
 Invariant: a batch never promises more than a node has.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 from collections import Counter

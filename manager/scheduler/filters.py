@@ -1,7 +1,5 @@
 """Filters: whether a node can run a task at all, and the words for the reasons against it. Pure."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """What the placed tasks take of each node, updated task by task. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """The scheduler's shell: PENDING tasks that shall run become ASSIGNED, or get the reason against it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Mapping

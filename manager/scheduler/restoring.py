@@ -1,7 +1,5 @@
 """The tasks that get no node because of a restore of the site. Pure."""
 
-from __future__ import annotations
-
 from api.types.mountsharing import is_local_volume, written_data
 from api.types.objects import Service, Task
 from api.types.swarm import HOST_NETWORK, ServiceSpec

@@ -1,7 +1,5 @@
 """What a restore takes from a swarm's state: which services, with which specs and builds. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 

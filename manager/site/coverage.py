@@ -4,8 +4,6 @@ A restore asks this about the state in the backup. The site's report asks it abo
 restore would lack is named while the site still runs.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The volumes and directories that the old swarm's services had, and the snapshots that bring them back. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

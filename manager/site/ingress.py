@@ -5,8 +5,6 @@ without knowing those. If they overlap, the restore removes the ingress network,
 allocator creates another one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network
 

@@ -1,7 +1,5 @@
 """The leader's operations on the site's backup settings, and the steps of a restore. Each step can be repeated."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

@@ -4,8 +4,6 @@ The new swarm keeps its own ID, root CA, join tokens and nodes, and gets no reco
 swarms can neither reach nor trust each other, and WireGuard, encrypted networks and autolock use the new swarm's keys.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 

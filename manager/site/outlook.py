@@ -1,7 +1,5 @@
 """Which services of a restored site can start. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Suspends a manager's loops that act outside the swarm while it is a rehearsal, or another has replaced it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

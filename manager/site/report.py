@@ -1,7 +1,5 @@
 """How well the site is protected: the report for `shoal site`, and the problems that alerts send. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """When the site is backed up and checked, and what a run leaves in the store. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 Each take-over begins a term with a higher number, so the order of a site's swarms does not depend on their clocks.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

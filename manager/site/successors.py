@@ -1,7 +1,5 @@
 """Which new node takes the place of each lost one, and what that changes in labels and constraints. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 

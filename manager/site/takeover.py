@@ -1,7 +1,5 @@
 """Replaces the isolated tasks of a rehearsal that has taken the site over."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.types.objects import Service, TaskState

@@ -4,8 +4,6 @@ Every manager keeps all tasks in memory, and each task has its own copy of its s
 their total size have a limit.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """The checks that find problems, and the constructors that give each problem its key and severity. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple, TypeVar
 

@@ -1,7 +1,5 @@
 """What the driver options of a swarm's network ask for. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.errors import InvalidArgument

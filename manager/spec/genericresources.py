@@ -1,7 +1,5 @@
 """Generic resources of a node, during the placement of tasks. Pure but for its own state."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

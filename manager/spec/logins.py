@@ -1,7 +1,5 @@
 """Which tasks get a service's registry login. Pure."""
 
-from __future__ import annotations
-
 import re
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ There is no second account of addresses: an IPv6 address follows from its IPv4 a
 (`api.rules.network.ipam.paired_ipv6_address`), has the same holder, and is free again together with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv6Address, IPv6Network

@@ -1,7 +1,5 @@
 """How nodes reach each other on the peer channel. Pure."""
 
-from __future__ import annotations
-
 from api.types.objects import Node
 from api.types.peers import PeerAddress
 from manager.spec.underlay import tunnel_address

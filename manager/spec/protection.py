@@ -6,8 +6,6 @@ with a new task template stays while a task of the old template can get requests
 A task has the labels of its creation. `Service.relabelings` records the later changes that have applied to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The rule that a swarm mixes only consecutive releases. `manager.releasegate` enforces it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

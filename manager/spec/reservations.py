@@ -1,7 +1,5 @@
 """The resources held by tasks on a node. Pure. Used by the scheduler and the rebalancer."""
 
-from __future__ import annotations
-
 from api.types.objects import Task, TaskState
 from api.types.swarm import Resources, TaskSpec
 

@@ -1,7 +1,5 @@
 """Whether any node of the swarm could ever run a service's tasks, whatever runs there now. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.rules.labels import runoptions

@@ -1,7 +1,5 @@
 """Whether a task's program had worked before it ended. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.types.objects import Task

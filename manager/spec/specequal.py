@@ -1,7 +1,5 @@
 """Whether two specs make the same tasks. No task is replaced for a difference that their normal forms lack. Pure."""
 
-from __future__ import annotations
-
 from api.rules.specs.specform import normal_task
 from api.types.swarm import TaskSpec
 

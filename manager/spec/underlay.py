@@ -1,7 +1,5 @@
 """A node's address for overlay traffic. Pure."""
 
-from __future__ import annotations
-
 from api.types.objects import Node
 from api.types.wireguard import Phase
 from base.hostport import host_of

@@ -1,7 +1,5 @@
 """The states of `UpdateStatus`, and the update config that applies in each. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

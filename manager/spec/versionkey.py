@@ -1,8 +1,6 @@
 """The key with which `shoal deploy` names the versions of secrets and configs. Only administrators can read it, so a
 reader cannot test a guess of the data against a name. Pure."""
 
-from __future__ import annotations
-
 import hmac
 
 from api.types.objects import Cluster

@@ -1,7 +1,5 @@
 """Serves `/swarm/stacks` on any manager: checks requests, reads here, and writes at the leader."""
 
-from __future__ import annotations
-
 import hmac
 import re
 from typing import Any, Final

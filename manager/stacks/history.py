@@ -1,7 +1,5 @@
 """What a revision contains, and which revisions are kept. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

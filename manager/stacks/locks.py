@@ -3,8 +3,6 @@
 An expired lock stays its holder's until another one takes it, so an election or a clock jump alone ends no deployment.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

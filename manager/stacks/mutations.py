@@ -1,7 +1,5 @@
 """The leader's operations on locks and revisions. A client may repeat each one after a lost response."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Too much is cut off and not refused: the result of a deployment must be recorded in any case.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Final

@@ -1,7 +1,5 @@
 """What a new revision keeps about the sources of the services that it leaves as they are. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.types.stacks import Result, StackRevision

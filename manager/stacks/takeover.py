@@ -1,7 +1,5 @@
 """Which deployments wait for the leader's verdict, and what the managers record for it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

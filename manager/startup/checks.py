@@ -3,8 +3,6 @@
 The scheduler stores the answer in the task, and its node applies it (`worker.exec.slowstart`).
 """
 
-from __future__ import annotations
-
 from api.rules.labels import httplabels
 from api.types.mountsharing import has_writable_data
 from api.types.objects import Service, Task, TaskState

@@ -4,8 +4,6 @@ The command's lock ends with the command, but its update can go on, as after `--
 So the service stores which version is exempt (`Service.unchecked_digest`).
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.rules.labels import httplabels

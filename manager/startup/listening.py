@@ -6,8 +6,6 @@ the answer in the task, its node applies it (`worker.exec.listening`), and the o
 task serves.
 """
 
-from __future__ import annotations
-
 from api.rules.labels import httplabels
 from api.types.labels import PORT_CHECK, STACK_LABEL
 from api.types.objects import Service, Task, TaskState

@@ -9,8 +9,6 @@
 The minute keeps the order after a power loss. A longer wait would turn the fault of a cache into that of the site.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 

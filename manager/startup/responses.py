@@ -6,8 +6,6 @@ orchestrator tells the node what only the managers know: that the check has beco
 come from another service's update.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 

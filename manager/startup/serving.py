@@ -1,7 +1,5 @@
 """Which tasks of a service serve, since when none does, and which ones wait for an absent node. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from api.rules.specs.constraints import meets_placement

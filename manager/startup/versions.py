@@ -13,8 +13,6 @@ The rules that guard a deployment apply only to a version that has not served ye
 work, so holding it back or stopping it can only spread a fault.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Any

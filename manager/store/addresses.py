@@ -4,8 +4,6 @@ The history follows from the applied changes, so every manager has it, and it co
 by it, so managers may differ in how much they remember: one of release 0.2.0 leaves it out of its snapshots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace

@@ -7,8 +7,6 @@ running starts again.
 Versions stay as they are. A manager of release 0.3.1, which corrects nothing, therefore accepts the same transactions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ Pure: `apply` is a function of the state and the transaction, so every manager c
 response is a refusal. A refused transaction changes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 

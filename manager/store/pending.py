@@ -4,8 +4,6 @@ Invariant: this state is right as long as no proposal is lost. Raft loses all pr
 decision on a state that never came to be is ever committed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

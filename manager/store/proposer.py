@@ -1,7 +1,5 @@
 """The store's way to the log: Raft in a manager; straight into the machine in a test of a single loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol

@@ -6,8 +6,6 @@ pending.py), each is a log entry of its own, and Raft takes them along together.
 committed. So a transaction decided on unfinished ones has its outcome only after theirs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The store's kinds of objects, and their indexes. A table for each kind; objects are frozen."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 

@@ -3,8 +3,6 @@
 Task states only go forward, and each step has a single owner; so two loops can never fight over a task.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Final
 

@@ -1,8 +1,6 @@
 """Reading the store. A view reads the live tables; between two awaits nothing changes, so a synchronous stretch of
 reads is consistent."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeVar
 

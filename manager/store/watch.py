@@ -6,8 +6,6 @@ In a supervised loop, the time outside `next` counts as work, so a loop that han
 object (`base.taskhealth.isolate_errors`), it is told to rescan at intervals.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Collection, Sequence

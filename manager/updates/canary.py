@@ -4,8 +4,6 @@
 target of a rollback meanwhile: that spec, with the later changes of the labels and of the count.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ rules. Once all have the new version in their spec, the secret or config is mark
 an older version later is not moved again. Runs on the leader; the store shows what is left to do.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """A task that has no node yet follows its service as it is now. Pure."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.rules.labels import httplabels, runoptions

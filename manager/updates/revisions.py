@@ -3,8 +3,6 @@
 Everything that gives a service a new spec on a user's behalf goes through here, so the state cannot be bypassed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 The state is in `SlotStatus.backup`, so it follows a slot to another node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final
 

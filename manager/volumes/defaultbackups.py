@@ -1,7 +1,5 @@
 """When the site's default backs up a slot, and which of its data. Pure. `backups.py` runs these as any other backup."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 

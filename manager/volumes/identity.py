@@ -4,8 +4,6 @@ A node is believed about its own volumes. Another node's copy becomes current wi
 set's ID, which a node learns only by having held the data.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final

@@ -7,8 +7,6 @@ Every node reports on up to 500 names of volumes without a label. One counts if 
 other service writes to it. So does an unclaimed one, if a slot that was created with a label has started empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Keeps locations and their services with a volume that changes its node. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The shell around the volume planners: it follows the store, and exchanges orders and reports with the nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence

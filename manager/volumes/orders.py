@@ -1,7 +1,5 @@
 """Each node's orders, derived from the store, and the effect of its reports. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """What is wrong with a service's backups, standby copy and moves. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

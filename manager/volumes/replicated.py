@@ -1,7 +1,5 @@
 """When a member of a replicated service gives up its volumes, and starts empty. Pure."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 The site's backup checks the site's repository (`manager.site.schedule`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Users' requests for a move, a failover, a restore or a backup, checked against the store. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from msgspec.structs import replace

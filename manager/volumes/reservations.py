@@ -3,8 +3,6 @@
 A node cannot tell the volume of a service that is stopped, scaled to 0 or between two tasks from an unused one.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

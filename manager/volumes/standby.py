@@ -4,8 +4,6 @@ The last complete copy is given up only after another node has a complete one, o
 with the current copy has confirmed since that it has the volumes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Final

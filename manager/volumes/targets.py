@@ -1,7 +1,5 @@
 """Whether a set of volumes has to move, whether it can, and where to. Pure."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterable, Iterator
 

@@ -5,8 +5,6 @@ complete and on disk. From the phase STOPPING on, the scheduler gives no task of
 begins only when no task of the set can run any more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """How a user returns to the data that a failover, a restore or an adoption has replaced. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from api.rules.volumes.volumenames import old_copy_name

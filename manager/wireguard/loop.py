@@ -1,7 +1,5 @@
 """Turns WireGuard on and off, phase by phase. Runs on the leader."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from ipaddress import IPv4Network, ip_address

@@ -1,7 +1,5 @@
 """Each node's address and peers, and whether the swarm may enter its next phase. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network, ip_address

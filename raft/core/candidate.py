@@ -1,7 +1,5 @@
 """A candidate, first for pre-votes, which change nothing, then for real votes (thesis §3.4, §9.6)."""
 
-from __future__ import annotations
-
 from raft.core import quorum
 from raft.core.member import Member
 from raft.core.messages import (

@@ -1,7 +1,5 @@
 """A follower: takes the leader's entries, and asks for pre-votes when the leader is silent (thesis §3.4, §3.5)."""
 
-from __future__ import annotations
-
 from raft.core.member import Member
 from raft.core.messages import (
     NOBODY,

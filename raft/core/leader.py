@@ -5,8 +5,6 @@ others (its match is the stable index). There is a single membership change at a
 commit of an entry of the leader's term (thesis §4.1 as corrected). A leader steps down when a majority is silent.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from api.errors import Conflict, InvalidArgument, NotFound, Unavailable

@@ -3,8 +3,6 @@
 Times are in ticks: the core has no clock.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from api.errors import InvalidArgument

@@ -4,8 +4,6 @@ Invariants: base <= snapshot.index <= commit <= last; handed <= commit; nothing 
 memberships follow appends and cuts in step. `stable` is the last index known to be on disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raft.core import membership

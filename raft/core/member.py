@@ -1,7 +1,5 @@
 """A role's view of its member: facts and requests."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Final, Protocol
 

@@ -5,8 +5,6 @@ Invariant: two consecutive memberships of a log differ in at most a single voter
 the membership before counts again. A change entry holds the whole resulting membership.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotFound

@@ -3,8 +3,6 @@
 Sent as MessagePack. Changes are only new fields with defaults at the end.
 """
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

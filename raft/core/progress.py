@@ -5,8 +5,6 @@ SNAPSHOT: only heartbeats until the snapshot is acknowledged, reported or given 
 only grows within a term.
 """
 
-from __future__ import annotations
-
 import enum
 from collections import deque
 

@@ -1,7 +1,5 @@
 """Majorities. An empty set of voters has none: nothing is won and nothing commits."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 

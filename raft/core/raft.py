@@ -10,8 +10,6 @@ before any message that follows from them. A leader whose term is on disk alread
 others in a `Ready`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from raft.core.candidate import Campaign

@@ -4,8 +4,6 @@ Invariant: a read is answered with the commit index at its arrival, after the le
 term, and only once a majority has answered a later heartbeat.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 

@@ -5,8 +5,6 @@ evicted members may still have a quorum, and must keep it. Each side guards agai
 side may run a release that sends, or believes, `Removed` without any check.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raft.core import quorum

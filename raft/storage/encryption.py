@@ -4,8 +4,6 @@ A sealed record is the number of its key (4 bytes), a nonce (12 bytes) and the c
 be known at once, and the newest seals: so a key can be rotated without writing the log again.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Protocol
 

@@ -7,8 +7,6 @@ the log, never lead: a smaller step back is not noticed, nor is a mark that went
 reveals that (raft/core/follower.py).
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """The interface between node and storage. Every call blocks; the node makes them from its only writer thread."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from raft.core.messages import Entry, HardState, Snapshot, Stored

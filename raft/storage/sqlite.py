@@ -6,8 +6,6 @@ is reported, never cut off: the member may have voted or acknowledged by these r
 (raft/storage/encryption.py), each bound to its place; the checksum is over the sealed bytes.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Trust: the server has verified the caller's certificate and role. Here each mess
 the caller must be allowed to speak for the claimed raft id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """The interface between node and transport. A transport may lose messages, but not forge them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 

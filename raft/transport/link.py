@@ -4,8 +4,6 @@ Invariant: a slow or dead peer costs its queue and no more. If the stream breaks
 needed messages again) and the break is reported at once: its socket reveals a dead leader first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The two calls between members, and their bounds."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.rpc.methods import MESSAGE_BYTES_MAX, Method, Shape

@@ -1,7 +1,5 @@
 """Distinguishes a member that has moved from a clone of it. Pure bookkeeping on monotonic seconds."""
 
-from __future__ import annotations
-
 PRESENT_S = 2.0
 """A member that was heard at its recorded address within this time has not moved."""
 

@@ -1,7 +1,5 @@
 """What depends on the architecture, on an arm64 kernel (`script/vm-arm64`, docs/contributing/testing.md)."""
 
-from __future__ import annotations
-
 import io
 import json
 import platform

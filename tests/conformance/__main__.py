@@ -1,8 +1,6 @@
 """`python -m tests.conformance`: how many promises are proven by a test that passed in the last run of script/test,
 documented in `documented.md`, or open. `--open SECTION` lists the open ones of a section."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -1,7 +1,5 @@
 """The pytest side: `@pytest.mark.promise(id, ...)` must name known promises; outcomes are kept for the count."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections import defaultdict

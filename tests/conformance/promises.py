@@ -6,8 +6,6 @@ changed from later.yaml, as `1.30/containers.wait.query.condition`.
 `<entry>.response.events.<type>.<action>`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache

@@ -2,8 +2,6 @@
 whose id has one of the words on two engines that run already (labs, say) and print what differs. For writing scenarios
 and fixing the engine."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time

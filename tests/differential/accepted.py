@@ -4,8 +4,6 @@ An accepted difference without a pattern holds only for these values. `SHOAL_ACC
 diff that each new value is what the reason says.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """What two transcripts of one scenario differ in, and which of it is known. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field

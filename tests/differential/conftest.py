@@ -1,7 +1,5 @@
 """The judge of an age's scenarios, which the engines play in the background while the first are judged."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from typing import Any

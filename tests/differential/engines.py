@@ -1,7 +1,5 @@
 """Brings up both engines, each on a lab host of its own, with the same images."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Images for the scenarios, the same bytes on both engines."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import io

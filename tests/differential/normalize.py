@@ -4,8 +4,6 @@ Pure. Invariant: what is replaced is replaced by a word that tells its kind, so 
 nothing in place of either, still differs.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import TypeAlias

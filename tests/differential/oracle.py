@@ -4,8 +4,6 @@ Invariant: shoald always plays. dockerd's records (`recorded.py`) stand for dock
 they don't, the real dockerd has the last word.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from concurrent.futures import Future

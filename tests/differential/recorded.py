@@ -4,8 +4,6 @@ Invariant: a record is only a shortcut. It counts for the very commands that it 
 from it, the real dockerd is asked. `SHOAL_REWRITE=1` asks dockerd for everything, and records again.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable

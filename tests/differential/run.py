@@ -5,8 +5,6 @@ afterwards), `$S` (the same with the step's number, for containers of one step),
 engine sees too) and the functions of prelude.sh.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import http.client
@@ -151,7 +149,7 @@ def sweep(engine: Engine, tag: str) -> None:
 def _listed(docker: Docker, path: str) -> list[dict[str, Any]]:
     try:
         answer = docker.http("GET", f"/v1.24{path}")
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return []
     found = answer.value if answer.status == 200 else []
     return list(found.get("Volumes") or []) if isinstance(found, dict) else list(found or [])

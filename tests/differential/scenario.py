@@ -4,8 +4,6 @@ Invariant: a scenario's name is unique over all files, and its tag (what its obj
 both engines, so that names never need normalising.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Build caches in GitHub's cache service that shoald and a real BuildKit (dockerd 28) take from each other."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Build caches that shoald and a real BuildKit (dockerd 26) take from each other."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

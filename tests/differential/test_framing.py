@@ -1,7 +1,5 @@
 """Requests in drawn framings, with drawn parameters and timings, come to the same on shoald and on dockerd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

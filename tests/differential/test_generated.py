@@ -3,8 +3,6 @@
 `script/test --only generated` goes on with new seeds, and cuts down what differs.
 """
 
-from __future__ import annotations
-
 import time
 
 import pytest

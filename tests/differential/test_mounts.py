@@ -1,7 +1,5 @@
 """Containers with generated mounts start, see and write as on dockerd 28 and on release 0.5.0."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 `python -m tests.differential.generator.references` goes on with new seeds.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import astuple
 from functools import partial

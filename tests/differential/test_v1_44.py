@@ -1,7 +1,5 @@
 """API 1.44: every scenario comes to the same on shoald and on dockerd 26, but for the differences that are meant."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.differential.conftest import Oracle, each_of

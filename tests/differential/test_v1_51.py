@@ -1,7 +1,5 @@
 """API 1.51: what came after 1.44 comes to the same on shoald and on dockerd 28, but for differences that are meant."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab.paths import LabError, newest

@@ -1,8 +1,6 @@
 """`python -m tests.e2e.basic_registry PASSWORD`, run inside a lab host: a registry for `user` and the password, which
 holds `app:v1`. Prints host:port, serves until its input ends."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """How the tests of builds speak to an engine: contexts from memory, the output as messages, a web server in a host."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -1,7 +1,5 @@
 """How the end-to-end tests speak to an engine: the docker CLI, a terminal around it, and raw HTTP on its socket."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

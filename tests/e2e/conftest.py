@@ -1,7 +1,5 @@
 """Labs for the end-to-end tests: a single host, and a swarm of five with a spare. Each test file gets new ones."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 `python -m tests.e2e.fake_images REGISTRY`, inside a lab's host, fills its registry.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

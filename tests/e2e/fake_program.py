@@ -4,8 +4,6 @@
 The first argument says which program. Few modules, because dozens of these start at once.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Walking a whole response against the API document's list of its fields."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 Standard library only. As a module it has the comparison: `differences(lab, docker)`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

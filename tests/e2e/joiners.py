@@ -6,8 +6,6 @@ was let in, `{"error": …}` of one that was refused (it does not try again), or
 leader was there, and it may be let in or not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

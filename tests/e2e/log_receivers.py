@@ -4,8 +4,6 @@ Each writes what it understood to a file, one JSON object a line. `python log_re
 one: `gelf-tcp`, `gelf-udp`, or `fluentd` (which acknowledges when it is asked to).
 """
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import json

@@ -1,7 +1,5 @@
 """What the tests of managers share: who leads, whether all is well, and a label that is written and read."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

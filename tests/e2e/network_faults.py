@@ -1,7 +1,5 @@
 """Partial failures of a lab host, and clients that record which service responds."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -9,8 +9,6 @@ the kernel has by `nft`, `ip` and `bridge`: nothing of the engine is asked but i
 since it repairs what it finds.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

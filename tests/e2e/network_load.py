@@ -8,8 +8,6 @@ With `proxied` it demands a PROXY protocol header, and answers who the client is
 a connection without the header (but for the health check's) is closed.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

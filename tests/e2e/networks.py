@@ -1,7 +1,5 @@
 """What the tests of swarm networks share: services that answer, clients on every host, and what they see there."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

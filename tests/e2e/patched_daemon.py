@@ -5,8 +5,6 @@
 `hasty`: a user who joins is told after three seconds that it takes too long.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """What the tests of plugins share: a plugin in the lab's registry, and what really is there of plugins on a host."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

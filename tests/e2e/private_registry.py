@@ -1,7 +1,5 @@
 """`python -m tests.e2e.private_registry PASSWORD`, run inside a lab host: prints host:port, serves until killed."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

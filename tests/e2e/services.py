@@ -1,7 +1,5 @@
 """What the tests of services share: a swarm of one node with its HTTP API, and a registry that asks for a password."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

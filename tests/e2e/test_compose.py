@@ -1,8 +1,6 @@
 """docker-compose 1.29 and docker compose 2 bring up five nodes on shoald, of an image that our builder makes; the
 scenarios are played on them, and the same ones on the lab."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

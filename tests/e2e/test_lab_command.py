@@ -1,7 +1,5 @@
 """`script/lab` as docs/contributing/lab.md tells it: every command once, and its errors."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

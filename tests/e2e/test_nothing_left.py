@@ -1,7 +1,5 @@
 """`lab down` leaves nothing: the machine before and after a lab with containers, a swarm and faults is the same."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """What runs during the upgrade test, each with a check that it still works under another daemon."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import suppress

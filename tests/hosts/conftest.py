@@ -1,7 +1,5 @@
 """The packages of this checkout and of the last release."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

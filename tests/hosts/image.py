@@ -1,7 +1,5 @@
 """Copies of the Debian 13 root file system that `script/debian-image` builds."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

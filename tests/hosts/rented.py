@@ -3,8 +3,6 @@
 As a program, it runs a command on the laptop of three new hosts: `python -m tests.hosts.rented COMMAND…`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The owner of examples/shop, who runs it on one virtual machine. The clients run outside, without emulation."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import re

@@ -1,7 +1,5 @@
 """Machines with sshd, and a laptop that runs `shoal` for them."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import threading

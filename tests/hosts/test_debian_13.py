@@ -2,8 +2,6 @@
 
 The tests share one machine, and run in this order."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

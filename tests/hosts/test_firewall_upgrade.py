@@ -1,7 +1,5 @@
 """The upgrade from release 0.9.0, whose published ports bypass the hosts' firewalls, closes no port by surprise."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 

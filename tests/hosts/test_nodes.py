@@ -1,7 +1,5 @@
 """`shoal node` on three new Debian machines that have only sshd."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 

@@ -1,7 +1,5 @@
 """Installing and upgrading on machines that systemd runs in namespaces."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The Debian package on three hosts like rented ones, from a laptop. Each test continues the one before."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

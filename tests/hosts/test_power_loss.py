@@ -2,8 +2,6 @@
 
 Unlike a lab host, the virtual machine loses its page cache, so data that nobody has synced is gone."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A site on three managers that behave like rented hosts, through their updates. Each test continues the one before."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A whole site of the last release's package is upgraded under load with the changelog's steps, and can go back."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """A manager of 1 GB on Debian 13, with systemd and cgroup v2. No greedy container ends the database or the daemon."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """script/trial on three hosts like rented ones. Each test leaves them new for the next."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 

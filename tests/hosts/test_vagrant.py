@@ -1,7 +1,5 @@
 """One `vagrant up` gives a joined swarm. The machines have no way out, so their image has the packages and wheels."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

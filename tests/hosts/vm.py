@@ -1,7 +1,5 @@
 """An emulated machine that boots Debian 13. It has no network but SSH from this machine's loopback."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import socket

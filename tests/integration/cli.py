@@ -1,7 +1,5 @@
 """The docker CLI of today, for what people type."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

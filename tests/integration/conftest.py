@@ -1,7 +1,5 @@
 """One real shoald for all tests of the API; each test finds it empty."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@
 killed. Meant to run in a network, mount and pid namespace of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -3,8 +3,6 @@
 `script()` runs a piece of Python with a runtime open, in a process of its own: what a daemon is to its containers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """docker-py, connected as its users do it: it settles on a version by itself."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Machines with nothing on them but a new Debian, and their way to the packages of Debian and PyPI."""
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """A network controller of the test's own on the real kernel, and what speaks through the networks it makes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

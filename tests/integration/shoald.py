@@ -4,8 +4,6 @@ The daemon lives in network, mount and pid namespaces of its own: nothing it doe
 ends with the test.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -4,8 +4,6 @@
 network, mount and pid namespace of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """An OpenSSH server on the host that a test's shoald runs on, and a client that trusts it."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import time

@@ -1,8 +1,6 @@
 """A machine that systemd runs: this one's files, or other ones, in namespaces of their own. What is written is kept
 apart."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time
@@ -108,7 +106,7 @@ class Machine:
         try:
             if not children or "systemd" not in Path(f"/proc/{children[0]}/comm").read_text():
                 return False
-        except (FileNotFoundError, ProcessLookupError):  # a command before systemd has just ended
+        except FileNotFoundError, ProcessLookupError:  # a command before systemd has just ended
             return False
         self.first = int(children[0])
         return self.ask("systemctl", "is-system-running").stdout.strip() in ("running", "degraded")

@@ -1,7 +1,5 @@
 """Labs that come and go at the same time."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

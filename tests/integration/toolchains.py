@@ -4,8 +4,6 @@ Python, Node and gcc are the machine's own (Python is the one that runs the test
 place of go, cargo, maven, java, nginx and uv: they do what a Dockerfile asks of these, as far as a build can tell.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import shutil

@@ -1,7 +1,5 @@
 """AppArmor on Debian's own kernel (`script/vm`): what the profile `docker-default` refuses, and when it is in force."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Encrypted overlays between two hosts, seen from the wire between them. For kernels with ESP: `script/vm`."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """The engine on Debian's own kernel with cgroup v2, as users have it (`script/vm`, docs/contributing/testing.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

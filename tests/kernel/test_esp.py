@@ -1,7 +1,5 @@
 """Keys and policies of encrypted overlays between two hosts of one link, as `Esp` writes them. For kernels with ESP."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

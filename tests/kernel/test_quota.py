@@ -1,7 +1,5 @@
 """`--storage-opt size=` on XFS and ext4 with project quotas, which Debian's kernel has (`script/vm`)."""
 
-from __future__ import annotations
-
 import io
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The sandbox of volume copies, where AppArmor confines bwrap as Ubuntu 25.04 and later do (`script/vm`)."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

@@ -1,7 +1,5 @@
 """`python -m tests.linearizability --seconds 600`: a long run, by hand, as root."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -5,8 +5,6 @@ stands for one write. An operation that was refused changed nothing and is left 
 unknown may have taken effect at any time after it began, or never.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

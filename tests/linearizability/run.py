@@ -1,7 +1,5 @@
 """A run in a lab of three managers: clients, faults, and the verdict on what they recorded."""
 
-from __future__ import annotations
-
 import json
 import random
 import signal
@@ -78,7 +76,7 @@ class Client(threading.Thread):
         """None when no response came: what became of it is not known."""
         try:
             return self._rng.choice(self._managers).http(method, f"/v1.24{path}", body)
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return None
 
     def _read(self, path: str) -> dict[str, Any] | None:

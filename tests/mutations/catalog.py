@@ -1,7 +1,5 @@
 """The mutations. When you add a rule that protects data, add the change that would undo it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """A private copy of the source, in which tests run. The checkout must not change, because other tests use it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

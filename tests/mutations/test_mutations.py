@@ -1,7 +1,5 @@
 """Each mutation of the catalog makes its test fail."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

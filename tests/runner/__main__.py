@@ -1,7 +1,5 @@
 """The program behind script/test, which installs what it needs first."""
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import contextlib

@@ -1,7 +1,5 @@
 """The test functions of the checkout, read from their source: pytest needs a minute to collect all of them."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterable

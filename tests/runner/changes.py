@@ -5,8 +5,6 @@ last passed. Digests need no history, so they show a change of any number of com
 kept by job, because the jobs of one package are in several shares, and may not fit into one run.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import tomllib

@@ -1,7 +1,5 @@
 """The jobs that are not run by the runner's pytest: checks of the source, searches and virtual machines."""
 
-from __future__ import annotations
-
 import shlex
 
 CHECKS = {

@@ -1,7 +1,5 @@
 """The recorded cost of each test, in tests/costs.json: by file and name, its CPU seconds and its seconds."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@
 performance counter is inherited by every new thread and process, wherever it goes (perf_event_open(2)).
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import platform

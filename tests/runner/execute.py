@@ -1,7 +1,5 @@
 """Runs jobs in their order, as many at once as the schedule allows."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import time
@@ -23,7 +21,7 @@ def gets_second_try(result: Result) -> bool:
     return result.was_only_late and result.job.phase is Phase.REAL_HOSTS
 
 
-def run(jobs: Iterable[Job], directory: Path, arguments: Sequence[str]) -> Generator[Result, None, None]:
+def run(jobs: Iterable[Job], directory: Path, arguments: Sequence[str]) -> Generator[Result]:
     """Yields each result at its job's end. Closing the generator ends the jobs that still run."""
     waiting, running, numbers = order_jobs(jobs), list[Process](), itertools.count()
     try:

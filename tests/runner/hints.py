@@ -1,7 +1,5 @@
 """What the summary says about costs. Costs only order and limit jobs, so none of this fails a run. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from tests.runner import plan, record

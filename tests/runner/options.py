@@ -1,7 +1,5 @@
 """The options of script/test, and the jobs that they select. The script has their description."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import time

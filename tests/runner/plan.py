@@ -1,7 +1,5 @@
 """What CI runs, within its budget. Pure, so the same commit always gives the same plan, on any machine."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The runner's side in pytest: selects the tests of a job, and reports the outcome and cost of each."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Generator
 from pathlib import Path

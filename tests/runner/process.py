@@ -1,7 +1,5 @@
 """Runs one job in a process of its own, and removes what it leaves."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

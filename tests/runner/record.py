@@ -1,7 +1,5 @@
 """Turns the results of a run into recorded costs and shares, for `script/test --record`. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """What the runner prints."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 

@@ -4,8 +4,6 @@ The shares are stored, not computed from the costs, because a new test would the
 just failed could miss its turn.
 """
 
-from __future__ import annotations
-
 import json
 import time
 import zlib

@@ -4,8 +4,6 @@ Tests on real hosts fail when their daemons get no CPU, but many of them wait mo
 decide how many jobs run at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """Divides the tests into jobs, and the jobs into the parts of a run. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

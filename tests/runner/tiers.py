@@ -1,7 +1,5 @@
 """Which tests are in the default run, according to tests/tiers.toml. The others are in the rotation."""
 
-from __future__ import annotations
-
 import tomllib
 import zlib
 from dataclasses import dataclass

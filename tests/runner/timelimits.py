@@ -4,8 +4,6 @@ A shorter limit fails on a busy machine although the product is right. Where the
 test expects it to run out or tries again, a comment `# duration: REASON` on or above its line says so.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """`python -m tests.simulation --seed N | --seeds A..B`: exit status 1 and the seeds that failed, if any."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

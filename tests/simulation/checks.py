@@ -1,7 +1,5 @@
 """What must hold at every moment, whatever happens (thesis, figure 3.2, and the promises to callers)."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from raft.core import quorum

@@ -5,8 +5,6 @@ therefore strikes a healed group, under writes and with lost, duplicated and reo
 checked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING

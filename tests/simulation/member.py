@@ -1,8 +1,6 @@
 """One simulated member: the real core, a disk that can lose what is not synced, a state machine, and the same
 order of work as raft/node.py."""
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 from hashlib import blake2b

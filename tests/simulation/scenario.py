@@ -3,8 +3,6 @@
 A group that is large enough then suffers one of the incidents, and must recover again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random

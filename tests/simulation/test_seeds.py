@@ -1,7 +1,5 @@
 """A sample of seeds in every test run; thousands are run by hand (docs/contributing/testing.md)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.incidents import INCIDENTS

@@ -1,7 +1,5 @@
 """A group whose disks all need two to three seconds for each write keeps its leader, and can elect another."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.scenario import Scenario

@@ -1,7 +1,5 @@
 """Virtual time and a network that loses, delays, reorders, duplicates and partitions. Time is in milliseconds."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Callable

@@ -5,8 +5,6 @@ and no others. The Dockerfile runs unchanged, and the real apt-get finds nothing
 As a program, inside a lab host, it pushes an image: `python -m tests.site.baseimages DIRECTORY NAME:TAG`.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import re

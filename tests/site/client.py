@@ -1,7 +1,5 @@
 """A client outside the swarm that writes numbered rows at a fixed rate, and records the result of each request."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import itertools

@@ -1,7 +1,5 @@
 """The site on a lab: deploys the stack, observes it, and waits until it has recovered."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

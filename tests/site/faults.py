@@ -3,8 +3,6 @@
 A function applies its fault to a site that serves, and undoes it. The test then waits until the site has recovered.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import time

@@ -4,8 +4,6 @@ Configuration and the app's code are not in the images: the stack brings them as
 As a program, inside a lab host, it pushes cached images: `python -m tests.site.images REGISTRY NAME...`.
 """
 
-from __future__ import annotations
-
 import fcntl
 import gzip
 import hashlib

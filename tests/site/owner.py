@@ -1,7 +1,5 @@
 """The owner of a site, who has copied an example to a laptop and manages three lab hosts over SSH."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

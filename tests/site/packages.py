@@ -1,7 +1,5 @@
 """Downloads and unpacks packages of Debian and conda-forge. Nothing is installed on the machine."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Observes the cluster of examples/postgres-ha from inside its containers, and keeps a writer on each host."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import time

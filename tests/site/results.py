@@ -1,7 +1,5 @@
 """Evaluates what the client and the database recorded. Pure."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """SQLite in its default journal mode and Redis with constant AOF rewrites, in one task under write load."""
 
-from __future__ import annotations
-
 import sys
 
 from lab.engines import MIRROR

@@ -1,7 +1,5 @@
 """PostgreSQL, SQLite and Redis under write load are moved, backed up, failed over, and restored onto an empty swarm."""
 
-from __future__ import annotations
-
 import os
 import time
 from datetime import datetime

@@ -1,7 +1,5 @@
 """docs/guides/leaving.md: the shop moves to dockerd, once from its nodes and once from its backups."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab import engines

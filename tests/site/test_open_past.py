@@ -1,7 +1,5 @@
 """The examples' `open-past` against real PostgreSQL, without a swarm. A copy of the files stands for each snapshot."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """examples/postgres-ha, deployed as its guide says, loses no acknowledged row under faults."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """examples/shop, with the commands of its README: deployed, used, updated, and restored on new hosts."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Real programs serve a client while faults are applied, and no acknowledged row is lost."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

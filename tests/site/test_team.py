@@ -1,8 +1,6 @@
 """Two developers and a CI job with their own git clones of examples/shop, and the commands of the manual. A third
 developer has only a certificate for the stack, with the grant exec."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Follows the guide "Undo a mistake", with the reader's own names and commit in place of the guide's."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 

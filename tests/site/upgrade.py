@@ -1,7 +1,5 @@
 """What users do around an upgrade: they deploy with the last release's client and with this one, and run containers."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An ACME server for what Pebble cannot be made to do. It verifies no signature and sends no challenge."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Lists and fails the background tasks of a daemon in the lab."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """Shared by the tests of build caches."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Counts work instead of timing it, so that a test of costs also holds on a loaded machine."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Captures the packets of a link."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

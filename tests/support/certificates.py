@@ -1,7 +1,5 @@
 """Certificates of web sites, as users make them."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """Reads docs/reference/commands.md, also as earlier releases have written it."""
 
-from __future__ import annotations
-
 import re
 
 CONNECTION_FLAGS = {"-H", "--host", "--context"}

@@ -1,7 +1,5 @@
 """Draws services of Compose files with unusual but valid values, and a script that prints what their containers see."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """Draws the networks, ports, volumes, secrets and configs of a Compose file, and scripts that print their effects."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

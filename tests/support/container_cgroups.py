@@ -1,7 +1,5 @@
 """Checks of a container's cgroup that run on this machine and in the virtual machine with cgroup v2."""
 
-from __future__ import annotations
-
 import json
 
 from tests.integration.shoald import Api

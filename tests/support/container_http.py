@@ -1,7 +1,5 @@
 """Shared by the tests of container http."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Shared by the tests of controlapi."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.types.ca import JoinTokens, RootCA

@@ -1,7 +1,5 @@
 """Shared by the tests of convergence."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.types.objects import Service

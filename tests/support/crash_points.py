@@ -1,7 +1,5 @@
 """Shared by the tests of crash points."""
 
-from __future__ import annotations
-
 import http.client
 import random
 
@@ -34,7 +32,7 @@ class Driver(User):
         for _ in range(CIRCLES):
             try:
                 self.circle()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return
         raise AssertionError(f"{point} was never reached")
 

@@ -1,7 +1,5 @@
 """Shared by the tests of crashes."""
 
-from __future__ import annotations
-
 import http.client
 import random
 import threading
@@ -37,7 +35,7 @@ class User:
         while not over.is_set():
             try:
                 self.chance.choice(self._possible())()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return
 
     def _possible(self) -> list[Callable[[], None]]:

@@ -1,7 +1,5 @@
 """Runs `shoal deploy` and `shoal run` as a user does, in a project's directory."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

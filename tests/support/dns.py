@@ -1,7 +1,5 @@
 """Shared by the tests of dns."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

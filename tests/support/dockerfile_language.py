@@ -1,7 +1,5 @@
 """Shared by the tests of dockerfile language."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 

@@ -1,7 +1,5 @@
 """Shared by the tests of doctor."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Directories that tests fill once, in .tools/programs."""
 
-from __future__ import annotations
-
 import fcntl
 import tempfile
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Tests of stored data use it to get what such a client has stored. As a program, it is `shoald`.
 """
 
-from __future__ import annotations
-
 import sys
 
 from api.types.dataplan import DataRequest, DataService

@@ -1,7 +1,5 @@
 """Shared by the tests of extract."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

@@ -1,7 +1,5 @@
 """Shared by the tests of feature levels."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 
 import msgspec
@@ -25,5 +23,5 @@ class Leader:
 
     async def read_barrier(self) -> None: ...
 
-    def read(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage, None]:
+    def read(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage]:
         raise AssertionError("not in this test")

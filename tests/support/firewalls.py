@@ -1,7 +1,5 @@
 """Debian 13's firewalls, in a root of their own, so that they change nothing outside their namespaces."""
 
-from __future__ import annotations
-
 import os
 import sys
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 m1 has the firewall, w1 is another node, and the registry's host is a stranger. Reverse path filtering is strict.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

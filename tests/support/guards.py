@@ -1,7 +1,5 @@
 """Shared by the tests of guards."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 

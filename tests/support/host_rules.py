@@ -1,7 +1,5 @@
 """Shared by the tests of host rules."""
 
-from __future__ import annotations
-
 import subprocess
 
 from lab.paths import base_environment, program

@@ -1,7 +1,5 @@
 """For tests of the HTTP proxy in a lab: a client outside the swarm, and Pebble as the ACME server."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -69,7 +67,7 @@ def get(
 
     try:
         return outside(lab, work)
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return None
 
 

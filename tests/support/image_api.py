@@ -1,7 +1,5 @@
 """Shared by the tests of image api."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

@@ -1,7 +1,5 @@
 """Shared by the tests of image server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

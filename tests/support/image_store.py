@@ -1,7 +1,5 @@
 """Shared by the tests of image store."""
 
-from __future__ import annotations
-
 from api.types.image import ImageRemoved
 from tests.unit.images.archives import TestImage
 from worker.engine.images import reference

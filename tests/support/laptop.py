@@ -1,7 +1,5 @@
 """A user's machine with an SSH key, the docker CLI and `shoal`, and no daemon."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Generated projects with private files, and edits of their layout."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 from dataclasses import dataclass, replace

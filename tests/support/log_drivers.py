@@ -1,7 +1,5 @@
 """Shared by the tests of log drivers."""
 
-from __future__ import annotations
-
 from base.clock import rfc3339nano
 from worker.engine.logs.drivers.info import ContainerInfo
 from worker.engine.logs.entries import LogLine

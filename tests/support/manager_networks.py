@@ -1,7 +1,5 @@
 """Shared by the tests of manager networks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.types.objects import (

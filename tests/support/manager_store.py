@@ -1,7 +1,5 @@
 """Shared by the tests of manager store."""
 
-from __future__ import annotations
-
 from api.types.objects import Node, Service, Task
 from manager.store.proposer import MemoryProposer
 from manager.store.store import Batch, Store

@@ -1,7 +1,5 @@
 """Shared by the tests of network controller."""
 
-from __future__ import annotations
-
 import asyncio
 
 import dns.message

@@ -1,7 +1,5 @@
 """Shared by the tests of orchestrator."""
 
-from __future__ import annotations
-
 from api.types.objects import Node, Service, Task, TaskState
 from manager.orchestrator.plan import ServicePlan, plan_service
 from tests.unit.manager import make

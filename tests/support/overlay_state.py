@@ -1,7 +1,5 @@
 """Shared by the tests of overlay state."""
 
-from __future__ import annotations
-
 from api.types.dataplane import (
     Overlay,
     OverlayPool,

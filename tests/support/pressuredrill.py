@@ -1,7 +1,5 @@
 """A real PostgreSQL and a site on small hosts, beside one greedy container after the other."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A private certificate authority, and a certificate from it for a server on loopback."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Real programs from Debian, conda-forge and PyPI, downloaded once into .tools/programs."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

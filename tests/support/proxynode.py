@@ -1,7 +1,5 @@
 """For tests of the node's HTTP proxy: runs it with the HAProxy of Debian 12 and of Debian 13, in a namespace."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

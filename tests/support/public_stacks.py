@@ -1,7 +1,5 @@
 """Shared by the tests of public stacks."""
 
-from __future__ import annotations
-
 from tests.e2e.client import ModernDocker
 
 

@@ -1,7 +1,5 @@
 """Shared by the tests of registry search."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """The registry of the unit tests, on the loopback of a daemon that has its own network namespace."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes

@@ -1,7 +1,5 @@
 """Shared by the tests of remotecache."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.unit.images.archives import TestImage, files

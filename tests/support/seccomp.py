@@ -1,7 +1,5 @@
 """Shared by the tests of seccomp."""
 
-from __future__ import annotations
-
 from worker.engine.runtime import capabilities, seccomp
 
 

@@ -1,7 +1,5 @@
 """Shared by the tests of service faults."""
 
-from __future__ import annotations
-
 from lab.lab import Lab
 from tests.e2e.services import Json, Swarm
 from tests.support.swarm_cli import containers

@@ -1,7 +1,5 @@
 """Lab hosts with little memory and few process IDs, and programs that exhaust them."""
 
-from __future__ import annotations
-
 import json
 
 from lab import cgroups

@@ -1,7 +1,5 @@
 """A laptop that reaches the hosts of a lab over OpenSSH."""
 
-from __future__ import annotations
-
 import subprocess
 
 from lab import hosts

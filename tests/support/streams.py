@@ -1,7 +1,5 @@
 """Shared by the tests of streams."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Shared by the tests of swarm cli."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from http.client import HTTPException
@@ -31,7 +29,7 @@ def wait_running(lab: Lab, service: str, count: int, *, via: str = "m1", timeout
     def look() -> Counter[str] | None:
         try:
             found = running_on(lab, service, via)
-        except (AssertionError, LabError, OSError, HTTPException):  # no leader or no engine for the moment
+        except AssertionError, LabError, OSError, HTTPException:  # no leader or no engine for the moment
             return None
         return found if found.total() == count else None
 

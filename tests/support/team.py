@@ -1,7 +1,5 @@
 """Clones of one git repository, each with its own user, on a swarm of one node."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.support.deploy import Project

@@ -1,7 +1,5 @@
 """Runs a command on a terminal of its own."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

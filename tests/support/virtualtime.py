@@ -4,8 +4,6 @@ Timers cost no real time, and the machine's load changes no result. Servers and 
 reach each other in memory. TLS, blocking sockets and other processes need real time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Shared by the tests of volume store."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 

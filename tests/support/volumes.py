@@ -1,7 +1,5 @@
 """A service that writes numbered lines to two volumes, and ways to check that none is lost."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess
@@ -79,7 +77,7 @@ class Writer:
         def look() -> Any:
             try:
                 return condition() or None
-            except (AssertionError, OSError, HTTPException):  # a host or the leader is away
+            except AssertionError, OSError, HTTPException:  # a host or the leader is away
                 return None
 
         try:

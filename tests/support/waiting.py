@@ -3,8 +3,6 @@
 That it happens in time is another test: it has the marker `timed`, passes its own limit, and runs alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Shared by the tests of web ui."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -5,8 +5,6 @@ way), `isolate N ...`, `heal`, `drop` (what is on the way), `propose N text...`,
 M`, `read N context`, `transfer N M`, `lost N M`, `crash N`, `start N`, `compact N keep`, `state`. `#` begins a comment.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from api.errors import ShoalError

@@ -1,7 +1,5 @@
 """A few cores joined by hand: nothing moves but what a test delivers. No time, no chance, an obedient disk."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -1,8 +1,6 @@
 """Each transcript gives exactly its recorded output. `SHOAL_REWRITE=1` records again: read the difference before
 committing it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

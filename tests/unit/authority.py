@@ -1,7 +1,5 @@
 """A certificate authority for tests."""
 
-from __future__ import annotations
-
 import datetime
 from dataclasses import dataclass
 from pathlib import Path

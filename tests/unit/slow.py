@@ -1,7 +1,5 @@
 """A link with delay, in front of a server on loopback: bytes come through whole and in order, but later."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

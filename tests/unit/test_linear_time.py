@@ -5,8 +5,6 @@ load. A regular expression or a copy is one line however long it takes, so the t
 a wide margin. A parser may refuse an input, but only with its own kind of error.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import io

@@ -1,7 +1,5 @@
 """A change of the product that outdates a mutation shows at once, and not only when the mutations run."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab.paths import ROOT

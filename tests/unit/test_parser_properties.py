@@ -1,7 +1,5 @@
 """Seeded property tests of the tar reader, of service labels and of cron expressions."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import tarfile

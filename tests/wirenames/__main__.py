@@ -1,7 +1,5 @@
 """`python -m tests.wirenames` adds new names to pinned.txt."""
 
-from __future__ import annotations
-
 import sys
 
 from tests.wirenames import pins

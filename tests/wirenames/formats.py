@@ -3,8 +3,6 @@
 RPC methods, operations of the leader and tables of the swarm's store are found by themselves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Compares the code with `pinned.txt`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ nothing afterwards: classes are matched with labels by following fields from the
 renamed freely as long as its encoded form stays.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict, deque
 from collections.abc import Iterator

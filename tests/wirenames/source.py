@@ -1,7 +1,5 @@
 """The product's modules, and the names that they have as string literals."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

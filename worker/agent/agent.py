@@ -4,8 +4,6 @@ Tasks do not depend on the agent: the tasks run on while no manager can be reach
 statuses since then.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

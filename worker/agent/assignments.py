@@ -1,7 +1,5 @@
 """Checks and combines the messages of a dispatcher's assignment stream. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import TypeVar

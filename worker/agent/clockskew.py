@@ -1,7 +1,5 @@
 """The difference between this node's clock and the leading manager's, from heartbeats. Pure."""
 
-from __future__ import annotations
-
 import msgspec
 
 from base.clock import NS

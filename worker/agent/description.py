@@ -1,8 +1,6 @@
 """A node's description of its host for the swarm: the scheduler counts with the resources, constraints match the
 rest."""
 
-from __future__ import annotations
-
 import platform
 import socket
 from collections.abc import Iterable, Mapping

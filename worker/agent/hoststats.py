@@ -1,7 +1,5 @@
 """The resource usage of the host, from the kernel's counters."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

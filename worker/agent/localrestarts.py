@@ -1,7 +1,5 @@
 """The agent's part in restarts without a manager (`api.rules.specs.localrestarts`)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

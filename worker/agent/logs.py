@@ -4,8 +4,6 @@ Each call is answered after its lines were taken, so a slow reader slows the rea
 waits in its file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The search for a dispatcher among the managers that this node knows. Time and chance come from the caller."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Asks managers whether they have a leader. Changes nothing, and works with every release and either role."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import closing
@@ -37,7 +35,7 @@ async def _probe_for_leader(addr: str, connect: Connect) -> str | None:
         pass
     except Unavailable as error:
         return None if isinstance(error, NoResponse) else leader_hint(error.message)
-    except (ShoalError, asyncio.InvalidStateError):
+    except ShoalError, asyncio.InvalidStateError:
         return None
     finally:
         await channel.close(None)

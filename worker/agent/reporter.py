@@ -4,8 +4,6 @@ acknowledged.
 A status overtaken before its sending is never sent. A status overtaken on its way leaves the newer status pending.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

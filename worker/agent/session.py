@@ -5,8 +5,6 @@ During a session, heartbeats keep it alive, assignments come in gap-free, status
 exception is the reason of the session's end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

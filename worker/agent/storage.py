@@ -3,8 +3,6 @@
 A SQLite file, `worker.db`. A task is written before its controller starts, a status before its report.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Invariant: a task is in the storage before its controller runs and until its con
 manager, tasks run on; a complete assignment reconciles.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
@@ -102,7 +100,7 @@ class TaskManager:
 
     def logs(
         self, task_id: str, container_id: str, wanted: LogsWanted, over: asyncio.Event
-    ) -> AsyncGenerator[LogPiece, None]:
+    ) -> AsyncGenerator[LogPiece]:
         """As `worker.exec.logs.read`."""
         return self._engine.logs(task_id, container_id, wanted, over)
 

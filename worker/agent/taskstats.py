@@ -1,7 +1,5 @@
 """The resource usage of single tasks on this node, from the counters of their containers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A node's side of tunnels: the node calls the named manager, and joins the manager's stream with the engine's API."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable

@@ -4,8 +4,6 @@ No node is trusted: the configuration must have the image's ID as its digest, ea
 unpacked layer the digest that the configuration names.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """The images that this node is downloading. Other nodes wait for their layers instead of asking the same source."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

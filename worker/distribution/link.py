@@ -1,7 +1,5 @@
 """What image distribution needs of a swarm member. A host outside of a swarm does not load gRPC for it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Protocol

@@ -1,7 +1,5 @@
 """What this node's own images mean for a swarm: its builds, and what it can send to other nodes. Pure."""
 
-from __future__ import annotations
-
 import re
 
 from api.errors import InvalidArgument, ShoalError

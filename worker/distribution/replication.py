@@ -1,7 +1,5 @@
 """Keeps copies of the images that the leader assigns to this node, and asks which images services need."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Sends images to other nodes. The leader says whether the other node may have an image."""
 
-from __future__ import annotations
-
 import asyncio
 from io import FileIO
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Gets the images of tasks: pinned ones from other nodes, the others from other nodes and their registry."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator

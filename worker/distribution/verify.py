@@ -1,7 +1,5 @@
 """Whether another node's description is that of a registry's reference, while the registry is down. Pure."""
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument
 from api.types.imagetransfer import ImageDescription
 from worker.engine.images.manifest import choose_platform, parse_manifest

@@ -3,8 +3,6 @@
 "Outside" is the host's view, "inside" the container's view. Without ranges both are the same.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import NamedTuple

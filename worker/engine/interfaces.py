@@ -4,8 +4,6 @@ Each package satisfies its Protocol structurally; `daemon` joins them. Tests may
 are absolute. All calls raise `api.errors` kinds.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol

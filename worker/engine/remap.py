@@ -8,8 +8,6 @@ root go by `ids`, and make files within `acting`.
 All containers share a user namespace, because containers may share a network, processes or memory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 Sizes of layers are in the records of images. Containers and volumes may change at any moment, and are read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from pathlib import Path

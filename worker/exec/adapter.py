@@ -1,7 +1,5 @@
 """Tasks on the single-host engine: finds, makes, starts, stops and removes the container of each task."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -395,7 +393,7 @@ class EngineAdapter:
 
     def logs(
         self, task_id: str, container_id: str, wanted: LogsWanted, over: asyncio.Event
-    ) -> AsyncGenerator[LogPiece, None]:
+    ) -> AsyncGenerator[LogPiece]:
         return read(self._containers, task_id, container_id, wanted, over)
 
     @contextlib.asynccontextmanager

@@ -1,7 +1,5 @@
 """`shoal.assets`: a new task gets the static files of the service's previous image. It also starts without them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Holds a task back until its predecessors on this node have exited (`predecessors.py` has the rules)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

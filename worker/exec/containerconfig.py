@@ -3,8 +3,6 @@
 The engine refuses by name: the task is rejected with a helpful reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec

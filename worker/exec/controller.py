@@ -4,8 +4,6 @@ The controller holds no state that must survive it: the task's last status is du
 knows the container's state. When the daemon stops, `run` is cancelled and the container runs on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -143,7 +141,7 @@ class TaskEngine(Protocol):
 
     def logs(
         self, task_id: str, container_id: str, wanted: LogsWanted, over: asyncio.Event
-    ) -> AsyncGenerator[LogPiece, None]:
+    ) -> AsyncGenerator[LogPiece]:
         """As `worker.exec.logs.read`."""
         ...
 

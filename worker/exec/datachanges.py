@@ -3,8 +3,6 @@
 A stop would leave that data half written for the earlier version. The data is read only when a failure would count.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

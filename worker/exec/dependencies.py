@@ -1,7 +1,5 @@
 """The secrets and configs sent by the managers: in memory alone, for as long as tasks need them."""
 
-from __future__ import annotations
-
 import asyncio
 import platform
 import posixpath

@@ -7,8 +7,6 @@ moved tag. A silent registry keeps no task from starting with a local image. Wit
 A service that is pinned to a build asks no registry: its image comes from other nodes (`worker.distribution`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

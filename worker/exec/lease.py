@@ -4,8 +4,6 @@ The end of the lease is in a file, and each container's monitor enforces it (`wo
 containers stop also when the daemon is dead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

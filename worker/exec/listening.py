@@ -4,8 +4,6 @@ The node reads the task's sockets and does not connect, because a database logs 
 attack. The wait is bounded and fails nothing: a program may need a lock that its predecessor holds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from ipaddress import IPv6Address, ip_address
 from typing import Final

@@ -1,7 +1,5 @@
 """The log of a task's container in bounded pieces for the managers, from the reader's current cursor on."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
@@ -19,16 +17,14 @@ PIECE_BYTES, LONG_BYTES = 32 * 1024, 256 * 1024
 class ContainerLogs(Protocol):
     """`worker.engine.containers.Containers`, as seen by tasks' logs."""
 
-    def log_lines(
-        self, ref: str, options: LogOptions, over: asyncio.Event
-    ) -> AsyncGenerator[Sequence[LogLine], None]: ...
+    def log_lines(self, ref: str, options: LogOptions, over: asyncio.Event) -> AsyncGenerator[Sequence[LogLine]]: ...
 
     def log_attributes(self, ref: str) -> dict[str, str]: ...
 
 
 async def read(
     containers: ContainerLogs, task_id: str, container_id: str, wanted: LogsWanted, over: asyncio.Event
-) -> AsyncGenerator[LogPiece, None]:
+) -> AsyncGenerator[LogPiece]:
     """The wanted part of the task's log. Following ends once `over` is set and everything is sent.
 
     Raises NotFound for a missing container, NotSupported for an unreadable log.

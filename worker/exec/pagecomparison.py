@@ -1,7 +1,5 @@
 """Sends the requests of `Task.response_check` to the old version, and to the new task until it runs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from http import HTTPStatus

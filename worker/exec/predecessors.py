@@ -8,8 +8,6 @@ Data is protected by its volume or path, not by the name of a service: a renamed
 data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import product
 from pathlib import PurePosixPath

@@ -7,8 +7,6 @@ One open port is enough, because a route's port may be closed on purpose, as tha
 the task's predecessor serves are awaited too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

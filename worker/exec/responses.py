@@ -3,8 +3,6 @@
 The task is not stopped. Its status says that it has failed, and the updater decides what follows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ a crash recovery takes longer, and a stop in its middle gains nothing: the next 
 managers decide how far a task is spared (`Task.start_checks`). It gets no traffic meanwhile.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ reports or acts and asks again. So after a crash between any two steps, the daem
 running container is adopted, never started twice. Statuses only move forward.
 """
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

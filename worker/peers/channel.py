@@ -4,8 +4,6 @@ A connection goes directly to the peer's port where that works, and through a ma
 both cases. The channel authenticates nodes; each service decides what a node may get.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

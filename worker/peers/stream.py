@@ -4,8 +4,6 @@ A frame is one byte for its kind, four bytes for its length, and the payload. Th
 broken connection is never mistaken for a complete transfer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import struct

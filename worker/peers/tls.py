@@ -5,8 +5,6 @@ authentication only. So the client verifies the server's certificate itself, wit
 their callers, before it sends a request. The handshake still proves that the server has the certificate's key.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from functools import lru_cache

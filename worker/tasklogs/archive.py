@@ -1,7 +1,5 @@
 """Keeps the log of each task whose container is removed, and applies the limits."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

@@ -4,8 +4,6 @@ Each log has a directory with its container's ID as the name. It begins with har
 that a removal does not wait for compression. A directory whose name has a dot is incomplete.
 """
 
-from __future__ import annotations
-
 import errno
 import gzip
 import os

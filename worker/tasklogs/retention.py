@@ -1,7 +1,5 @@
 """Decides which logs of removed tasks a node deletes. Pure."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable
 from typing import Final, NamedTuple

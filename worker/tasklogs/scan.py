@@ -4,8 +4,6 @@ for as long as it takes, and a thread cannot be stopped.
 It reads a `Job` from its input, and writes `LogMatches`, each after its length.
 """
 
-from __future__ import annotations
-
 import gzip
 import os
 import re

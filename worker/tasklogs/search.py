@@ -1,7 +1,5 @@
 """Runs searches in this node's logs, each in a process of its own (`scan.py`)."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import AsyncGenerator, Callable, Iterable
@@ -32,7 +30,7 @@ class LogSearcher:
         self._containers = containers
         self._running = 0
 
-    async def search(self, search: LogSearch) -> AsyncGenerator[LogMatches, None]:
+    async def search(self, search: LogSearch) -> AsyncGenerator[LogMatches]:
         """Yields at least every `KEEPALIVE_S`. Closing the generator ends the process. Raises ShoalError."""
         if self._running >= SEARCHES_MAX:
             raise Unavailable(f"it is already running {SEARCHES_MAX} searches")

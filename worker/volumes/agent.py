@@ -1,7 +1,5 @@
 """Follows the leader's volume orders while this node is in a swarm, and serves other nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Hashable

@@ -4,8 +4,6 @@ A backup first makes a local copy, and freezes the containers only while the las
 that copy for as long as it needs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -4,8 +4,6 @@ A copy has two sides, `a` and `b`. `complete.json` names the side that is consis
 on the other side, so it has a complete copy at every moment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

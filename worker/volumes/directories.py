@@ -1,8 +1,6 @@
 """Which paths of this host have data, for a deployment that has to place a service with a bind mount, and how a
 restore fills one that has none."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from functools import partial

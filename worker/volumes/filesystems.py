@@ -1,7 +1,5 @@
 """What copies need to know about a file system."""
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

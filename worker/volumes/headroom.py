@@ -1,8 +1,6 @@
 """Keeps a default backup from raising the alert of a disk. Nobody has asked for it, so it leaves more space than a copy
 that a user has ordered."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

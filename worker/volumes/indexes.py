@@ -3,8 +3,6 @@
 Indexes are files without a name. They end with the daemon, so nothing is trusted after a crash or a power loss.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

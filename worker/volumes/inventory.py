@@ -1,7 +1,5 @@
 """Stores the leader's claims in this node's volume records, and tells the leader what the node really has."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What a node does for each kind of order. Every job can be cancelled, and run again from its start after a crash."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

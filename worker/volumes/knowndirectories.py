@@ -1,8 +1,6 @@
 """The host directories that this node has backed up or restored. A checkout at the same path has files too, so a
 restore needs this record to tell whether they are the data. Blocking."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os
@@ -30,7 +28,7 @@ class KnownDirectories:
         try:
             identity, recorded = self._record_of(path).read_text().split()
             return identity == _identify(path) and int(recorded) >= time
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
     def _record_of(self, path: Path) -> Path:

@@ -1,7 +1,5 @@
 """This node's volumes and their containers, as copies need them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

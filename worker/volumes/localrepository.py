@@ -5,8 +5,6 @@ too, so a link must not add any directory of the host to the sandbox. Its target
 and to belong to whoever made the link, unless that is root.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

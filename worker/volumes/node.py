@@ -1,7 +1,5 @@
 """Everything about this node's volumes that also works outside a swarm."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

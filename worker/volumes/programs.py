@@ -3,8 +3,6 @@
 They count against the containers' memory, and the kernel kills them first: the host's reserve has no room for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Repeats a step of a move whose connection broke."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

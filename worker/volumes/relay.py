@@ -1,7 +1,5 @@
 """Connects a child's socket to a peer stream."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

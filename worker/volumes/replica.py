@@ -11,8 +11,6 @@ In the initial pass, rsync and the prescans run at once (docs/design/volumes.md)
   write to the tree, and an unfinished index is dropped. The target scans its copy before another pass.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

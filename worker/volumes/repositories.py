@@ -1,7 +1,5 @@
 """Remembers the ID of each backup repository, so that an empty mount point never passes for a new repository."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A restic repository, through the restic program."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import logging
@@ -565,7 +563,7 @@ def _names_another_program(lock: _Lock) -> bool:
         return False
     try:
         return not Path(f"/proc/{lock.pid}/comm").read_bytes().startswith(b"restic")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

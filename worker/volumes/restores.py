@@ -1,7 +1,5 @@
 """Restores on this node, with or without a swarm."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -4,8 +4,6 @@ The source runs rsync's daemon mode, read-only and chrooted into the volume. rsy
 `--sparse`, release 3.2.7 then leaves old bytes where a file ends in zeros.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A container controls those files, and another node controls what the programs re
 the installed programs, cannot open devices, and have no network.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Root's SSH configuration can name any file or program of the host, so ssh needs 
 session: it gets neither the keys nor a network.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

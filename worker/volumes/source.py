@@ -1,7 +1,5 @@
 """The source's side of a copy."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -1,7 +1,5 @@
 """Ends a pass of a copy that makes no progress, or that is about to fill the disk."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import deque

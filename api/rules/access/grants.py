@@ -1,7 +1,5 @@
 """The scope of a stack's certificate, and the grants that widen it (docs/reference/roles.md). Pure."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shlex

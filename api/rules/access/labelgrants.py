@@ -1,7 +1,5 @@
 """Which labels a stack's certificate may set without a grant. Managers and clients ask the same rule. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

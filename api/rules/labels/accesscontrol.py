@@ -3,8 +3,6 @@
 `api.rules.stacks.rollbacks` says which rollbacks keep the present protection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_network

@@ -1,7 +1,5 @@
 """Which services and mounts the labels `shoal.backup*` can cover, and what a rollback keeps of them. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Which paths of a service the label `shoal.disposable` covers. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Mapping
 

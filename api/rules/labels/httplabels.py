@@ -1,7 +1,5 @@
 """The `shoal.http.*` labels of a service (docs/reference/http-proxy.md). Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache, partial

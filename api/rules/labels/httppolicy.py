@@ -1,8 +1,6 @@
 """The `shoal.http.*` labels that say what the proxy does with a route's requests, and the secrets that they name
 (docs/reference/http-proxy.md). Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from ipaddress import ip_network

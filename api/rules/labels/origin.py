@@ -4,8 +4,6 @@ Releases before 0.6.0 did not set them. To gain or to lack them is no change of 
 and neither a rollback nor an older client takes them away.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 The value has addresses, names of the host's interfaces, and labels of nodes with any of these; several with commas.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The secrets, configs and services that a spec names in its labels. Pure."""
 
-from __future__ import annotations
-
 import hmac
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ Each function raises ValueError with the reason. The engine has the same rules f
 tests/unit/api/test_runoptions.py checks that both agree. Whatever depends on a node or an image is left to the node.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 
@@ -37,7 +35,7 @@ def security_option(option: str) -> None:
 def _is_profile(text: str) -> bool:
     try:
         return "defaultAction" in decoding.from_json(text, dict[str, Any])
-    except (msgspec.MsgspecError, RecursionError):
+    except msgspec.MsgspecError, RecursionError:
         return False
 
 

@@ -3,8 +3,6 @@
 Whoever may set these is root on the node, so a node has to allow them (`--allow-service-options`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final

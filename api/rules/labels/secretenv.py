@@ -3,8 +3,6 @@
 The leader resolves them into `ContainerSpec.secret_env`. So a change replaces the tasks, and rolls back with them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -5,8 +5,6 @@ The list has what a page loads by a hashed name. It has nothing that a program r
 PHP file, and no pages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """How many addresses of a network's subnets are in use (`Status` of a network, since API 1.52). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from ipaddress import ip_address, ip_network
 

@@ -4,8 +4,6 @@ ESP in transport mode with `rfc4106(gcm(aes))`, keys of 128 bits and four bytes 
 explains why no nonce is ever used twice with a key.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 

@@ -5,8 +5,6 @@ handed out; a chosen subnet overlaps no given subnet. An IPv6 subnet is never wa
 address is remembered.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

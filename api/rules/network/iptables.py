@@ -1,7 +1,5 @@
 """Reads what a host's filter table lets in, from the output of `iptables -S`. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The list of a swarm's managers that a docker context keeps, and the addresses in it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """What no network can be: checked before anything else is known of the network. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_address, ip_interface
 

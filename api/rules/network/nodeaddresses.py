@@ -1,7 +1,5 @@
 """The list of all nodes' addresses, which a node with a firewall gets from the leader. Pure."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """Networks of a swarm that each node makes for itself, by a driver of its own: for containers with addresses in the
 host's own network, for example. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.types.network import IPAM, ConfigReference, IPAMConfig, NetworkCreate

@@ -1,7 +1,5 @@
 """Address pools and the port between nodes for a new swarm's networks. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from ipaddress import IPv4Network
 

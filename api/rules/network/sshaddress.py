@@ -1,7 +1,5 @@
 """The address at which users reach a node, as in its label `shoal.ssh`. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

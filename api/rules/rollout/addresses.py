@@ -3,8 +3,6 @@
 Healthy tasks do not show that a site works: a health check can pass while every page gives an error.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator
 from http import HTTPStatus

@@ -5,8 +5,6 @@ single service has come, and the managers' rollback of a failed update is an obs
 run the same loop around this function (`cli.swarm.deploy.apply.driver`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Otherwise one lost host would keep every fix from being deployed, and `--atomic` would take a healthy one back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.rules.wording.waits import has_code

@@ -4,8 +4,6 @@ During an update, the updater decides what a failed task leads to, as in Swarm, 
 decides by itself only where no update exists: for new services, added replicas and jobs.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 The verdict of a deployment and the check of a new task before it gets traffic both use these rules.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

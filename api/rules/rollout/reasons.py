@@ -1,7 +1,5 @@
 """Why a deployment has failed: a code with arguments, which becomes a sentence last. Pure."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Times are in seconds, by the clock of the process that runs the loop.
 """
 
-from __future__ import annotations
-
 import copy
 import enum
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Compares task templates in the form in which the API shows them. Pure."""
 
-from __future__ import annotations
-
 import json
 from functools import lru_cache
 from typing import Any

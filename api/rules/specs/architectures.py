@@ -1,7 +1,5 @@
 """Maps the kernel's names of CPU architectures to those of images."""
 
-from __future__ import annotations
-
 import re
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv6l": "arm", "armv7l": "arm", "i686": "386"}

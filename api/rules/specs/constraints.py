@@ -3,8 +3,6 @@
 Used by the control API (syntax), the orchestrator (tasks on the wrong node) and the scheduler.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from functools import lru_cache

@@ -4,8 +4,6 @@ The node cannot know whether the managers are gone, or have replaced the task el
 as well have kept running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 The output often ends up in a CI log, so values that tend to hold passwords are hidden unless the user asks for them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from functools import partial

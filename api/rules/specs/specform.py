@@ -4,8 +4,6 @@ A spec is stored in its user's form. Clients leave a part out, send it empty, se
 docker CLI adds `:latest` to an image's name. Two specs with the same normal form make the same containers.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.types.swarm import (

@@ -1,7 +1,5 @@
 """Reads and replaces the nested parts of a service's spec. Pure."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.types.swarm import IMAGE_ID_LABEL, ContainerSpec, Placement, ServiceSpec

@@ -5,8 +5,6 @@ The values are those of `make_context`. Secrets and configs also have functions 
 same task.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

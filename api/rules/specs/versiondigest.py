@@ -1,7 +1,5 @@
 """Recognizes a version of a service in a plan, a revision and the store. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

@@ -1,7 +1,5 @@
 """Limits a deployment, rollback or removal to the plan that a user of the web UI has confirmed. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

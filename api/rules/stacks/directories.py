@@ -4,8 +4,6 @@ A stack's certificate may have made the archive. So every byte counts for the di
 the headers, and two archives with one digest have the same files for any reader.
 """
 
-from __future__ import annotations
-
 import hashlib
 import stat
 import zlib
@@ -54,7 +52,7 @@ def describe_archive(packed: bytes) -> DirectoryView | None:
                     files.append(path)
                 if access is not None:
                     readable.append(path.rstrip("/") or ".")
-    except (ValueError, zlib.error):
+    except ValueError, zlib.error:
         return None
     return DirectoryView(
         version=version.digest(),

@@ -1,7 +1,5 @@
 """The differences between two revisions of a stack, for `shoal history` and the web UI. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from api.rules.specs.specdiff import describe_file_differences, with_same_run

@@ -1,7 +1,5 @@
 """A rollback leaves data alone: a service keeps its node and its volumes. Pure."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.rules.specs.specparts import constraints_of, with_constraints

@@ -5,8 +5,6 @@ schedules. They cannot have caused the failure, and nobody would notice their lo
 another service has now. Only `docker service rollback` restores a spec as it was, because that is Docker's meaning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace

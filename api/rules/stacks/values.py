@@ -1,7 +1,5 @@
 """What may be stored as a stack's value. Clients and managers apply the same rules. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """The settings of a backup as users write them: repository, credentials and retention. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
@@ -119,7 +117,7 @@ def earlier_reading(content: bytes) -> Credentials | None:
     try:
         text = decode_text_file(content).replace("\r\n", "\n")
         return _parse_credentials(text) if "\r" in text.strip() else None
-    except (ValueError, InvalidArgument):
+    except ValueError, InvalidArgument:
         return None
 
 

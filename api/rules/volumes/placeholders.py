@@ -1,7 +1,5 @@
 """The files that do not count as data in a directory. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 PLACEHOLDERS: Final = frozenset({".gitkeep", ".keep", ".gitignore", ".empty", ".placeholder", "README", "README.md"})

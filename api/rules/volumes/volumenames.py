@@ -1,7 +1,5 @@
 """The names of volumes that Shoal sets aside or restores. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from datetime import UTC, datetime

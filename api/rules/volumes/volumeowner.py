@@ -1,7 +1,5 @@
 """The numeric owner of a new volume. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 The names on the left are those of `specdiff.py`. A field that a Compose file cannot set keeps its name.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ the first unknown clause begins the quotation. This also covers stored texts, an
 that is missing here leaks nothing, and fails `tests/unit/api/test_own_words.py`, which finds it in the source.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

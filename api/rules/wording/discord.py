@@ -1,7 +1,5 @@
 """Discord's webhooks as receivers of alerts. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What a drain does to a service. `shoal node` and the web UI both show it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from api.types.servicestatus import ServiceReport

@@ -4,8 +4,6 @@ Reasons are Docker's texts, which clients compare; so the hint stands beside the
 engine, the scheduler and the allocator.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Removes credentials in known forms from URLs and log lines. For error texts, `descriptions.py` decides. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ They are a wire format, which `tests/wirenames` freezes: Docker's clients, store
 have no other field. The rest of an error can be reworded.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads the cause of a wait. Pure."""
 
-from __future__ import annotations
-
 from api.types.objects import Task, TaskState
 from api.types.waits import WaitCause
 

@@ -1,7 +1,5 @@
 """Turns requests into entries of the audit log. No failure here reaches the client."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time
@@ -125,7 +123,7 @@ def with_audit_entry(backend: AuditBackend, route: Route) -> Route:
         recording = Recording(backend, request, action)
         try:
             response = await route.handler(request)
-        except (asyncio.CancelledError, ConnectionResetError):
+        except asyncio.CancelledError, ConnectionResetError:
             recording.write(0)
             raise
         except Exception as error:

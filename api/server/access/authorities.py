@@ -3,8 +3,6 @@
 OpenSSL's own check of these lists would refuse every client of a CA without a list, or with an outdated one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -37,7 +35,7 @@ class Authorities:
         try:
             certificates = [x509.load_der_x509_certificate(der) for der in chain]
             identifiers = {(certificate.issuer, certificate.serial_number) for certificate in certificates}
-        except (ValueError, x509.InvalidVersion):
+        except ValueError, x509.InvalidVersion:
             return "the client certificate cannot be checked against the revocation list"
         return "the client certificate has been revoked" if identifiers & self._revoked else ""
 
@@ -58,6 +56,6 @@ def _lists_in_der(content: bytes) -> Iterator[x509.CertificateRevocationList]:
 def _is_certificate(der: bytes) -> bool:
     try:
         x509.load_der_x509_certificate(der)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return False
     return True

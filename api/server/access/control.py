@@ -1,7 +1,5 @@
 """The server's entry to access control: identifies connections, applies roles, and records requests."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What readers see of each field of a response. A field that is not named here is dropped. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Who is at the other end of a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import pwd

@@ -1,7 +1,5 @@
 """Bounds on what readers can take of the daemon: connections, memory for responses, and time of the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

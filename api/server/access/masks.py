@@ -1,7 +1,5 @@
 """What readers get in place of a value that may be secret. Each function takes and returns plain JSON. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """What handlers tell the audit log about a request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Serves a request of a client that is no administrator."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine

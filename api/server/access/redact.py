@@ -4,8 +4,6 @@ It works on the encoded response, so it covers every API version, and responses 
 does not name is dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator
 from functools import cache
 from inspect import isfunction

@@ -1,7 +1,5 @@
 """Every route of the API, in one of three tables. Readers are refused a route that is in none. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Final, NamedTuple
 

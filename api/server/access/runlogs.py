@@ -3,8 +3,6 @@
 Such a log reads as empty, because an error would end a reader's stream of a whole stack.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """What the audit log says about a request. It takes only listed parameters and keys, which hold no secrets. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
@@ -38,7 +36,7 @@ def parse_json_object(body: bytes | None) -> dict[str, Any]:
     """A JSON object; empty for anything else."""
     try:
         document = msgspec.json.decode((body or b"{}").decode(errors="replace"))  # as handlers read it
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return {}
     return document if isinstance(document, dict) else {}
 

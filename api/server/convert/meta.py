@@ -1,7 +1,5 @@
 """The metadata common to all objects of a swarm. Pure."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The members of a swarm's network: nodes, services and their tasks, as shown by an inspection. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from api.types.network import Network, NetworkPeer, NetworkService, NetworkTask

@@ -4,8 +4,6 @@
 newer than itself, which would replace the tasks, and run them without that setting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, TypeVar
 

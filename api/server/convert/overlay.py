@@ -1,7 +1,5 @@
 """Networks of a swarm: a client's request, and the API's view, alone and with a task. Pure."""
 
-from __future__ import annotations
-
 from api.errors import NotSupported
 from api.rules.network import nodenetworks
 from api.rules.network.networkcheck import NEED_IPV4

@@ -4,8 +4,6 @@ Invariant: a spec read here and sent back unchanged is the same spec. Fields lef
 Docker writes a word for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

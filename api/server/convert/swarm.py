@@ -3,8 +3,6 @@
 Invariant: a spec read here and sent back unchanged is the same spec: beyond the stored fields, only defaults are shown.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The client certificates that the swarm issues (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Receivers of notifications, their settings, and silences (docs/reference/endpoints.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """What a deployment asks about the directories of an image."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """GET /audit (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """The daemon's background tasks, for `shoal doctor` and for tests."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from aiohttp import web

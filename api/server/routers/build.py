@@ -1,8 +1,6 @@
 """Building and committing (v1.24 "Build image from a Dockerfile", "Create a new image from a container's changes"),
 with the parameters of API 1.25 to 1.44."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import logging

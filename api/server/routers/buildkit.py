@@ -1,8 +1,6 @@
 """The two pages for buildx. Both turn their connection into a gRPC connection (`h2c`): on /grpc the engine serves, on
 /session the client serves, and the engine asks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

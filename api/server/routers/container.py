@@ -1,7 +1,5 @@
 """Container endpoints (v1.24 section 3.1): parse, call, reply."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 from typing import TYPE_CHECKING
@@ -347,7 +345,7 @@ def _check_start(body: bytes) -> None:
     InvalidArgument for any."""
     try:
         settings = msgspec.json.decode(body) if body else None
-    except (msgspec.DecodeError, RecursionError, UnicodeDecodeError):
+    except msgspec.DecodeError, RecursionError, UnicodeDecodeError:
         return
     if isinstance(settings, dict) and any(settings.values()):
         raise InvalidArgument(

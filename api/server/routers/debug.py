@@ -1,7 +1,5 @@
 """Operators' endpoints, no part of Docker's API, for `shoal debug` and `shoal ca`."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from aiohttp import web

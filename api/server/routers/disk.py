@@ -1,7 +1,5 @@
 """GET /system/df."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Any, Protocol
 

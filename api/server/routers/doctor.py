@@ -1,7 +1,5 @@
 """The endpoints with which `shoal doctor` checks this host's engine."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web

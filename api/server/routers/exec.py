@@ -1,7 +1,5 @@
 """Exec endpoints (v1.24 section 3.3, "Exec Create" to "Exec Inspect"): parse, call, reply."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from aiohttp import web

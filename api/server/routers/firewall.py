@@ -1,7 +1,5 @@
 """Endpoints that say which published ports the firewalls keep closed (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web

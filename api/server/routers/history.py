@@ -1,7 +1,5 @@
 """Endpoints for what has happened in the swarm (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -24,7 +22,7 @@ PATTERN_MAX: Final = 1000
 
 
 class LogSearchBackend(Protocol):
-    def search(self, search: LogSearch, node: str) -> AsyncGenerator[LogSearchMessage, None]: ...
+    def search(self, search: LogSearch, node: str) -> AsyncGenerator[LogSearchMessage]: ...
 
 
 class HistoryBackend(Protocol):

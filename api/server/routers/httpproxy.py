@@ -1,7 +1,5 @@
 """Endpoints of the HTTP proxy (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Protocol
 
@@ -18,7 +16,7 @@ from api.types.httpproxy import HttpSettingsChange, InternalCa
 
 
 class AccessLogBackend(Protocol):
-    def read(self, query: AccessQuery, *, follow: bool) -> AsyncGenerator[list[AccessMessage], None]: ...
+    def read(self, query: AccessQuery, *, follow: bool) -> AsyncGenerator[list[AccessMessage]]: ...
 
 
 def routes(backend: ClusterBackend, access_logs: AccessLogBackend) -> list[Route]:

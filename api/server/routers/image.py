@@ -4,8 +4,6 @@ Long operations stream JSON objects. A failure before the first object is an HTT
 object.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING, Any
 

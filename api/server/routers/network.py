@@ -1,7 +1,5 @@
 """Network endpoints (v1.24 section 3.5): parse, call, reply."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 

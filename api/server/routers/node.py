@@ -1,7 +1,5 @@
 """Node endpoints (v1.24 section 3.7): parse, call, reply."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from aiohttp import web

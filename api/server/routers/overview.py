@@ -1,7 +1,5 @@
 """The overview of a swarm and its changes (api/server/ENDPOINTS.md): a single stream for thousands of tasks."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """`POST /swarm/plan`: what a series of requests would do, found by making them on a copy of the swarm's state."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Protocol, TypeVar
 

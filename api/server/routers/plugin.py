@@ -4,8 +4,6 @@
 missing in its document, but nobody can make or set up a plugin without them.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """Operators' endpoints: rebuilt databases of records, and containers without a record."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

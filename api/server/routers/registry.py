@@ -4,8 +4,6 @@ Pulls, pushes and imports stream JSON objects. A failure before the first object
 the last object.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING, Protocol
 

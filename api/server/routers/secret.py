@@ -1,7 +1,5 @@
 """Endpoints of secrets (API 1.25) and configs (1.30). The only difference: no response has a secret's data."""
 
-from __future__ import annotations
-
 import msgspec
 from aiohttp import web
 

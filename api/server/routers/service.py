@@ -1,7 +1,5 @@
 """Service endpoints (v1.24 section 3.9): parse, call, reply."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from functools import partial

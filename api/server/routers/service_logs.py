@@ -1,7 +1,5 @@
 """Logs of services and tasks: every line with its task, as the docker CLI needs to tell tasks apart."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import AsyncExitStack, aclosing
@@ -114,7 +112,7 @@ def _build_logs_request(
 
 async def stream_output(
     messages: AsyncIterator[LogsMessage], options: LogOptions, service_id: str, *, framed: bool
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """The client's bytes. An error after the first of them is reported in the stream."""
     problem = ""
     try:
@@ -142,7 +140,7 @@ def _format_lines(piece: LogPiece, options: LogOptions, service_id: str, *, fram
     return b"".join(texts)
 
 
-async def _merge_streams(sources: Mapping[str, AsyncIterator[LogsMessage]]) -> AsyncGenerator[bytes, None]:
+async def _merge_streams(sources: Mapping[str, AsyncIterator[LogsMessage]]) -> AsyncGenerator[bytes]:
     """`sources`: by service ID. Each is read only as fast as the client reads."""
     owner, pending = TaskOwner("service-logs"), {}
 

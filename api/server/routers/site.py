@@ -1,7 +1,5 @@
 """The backup of the whole site, and its restore (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 

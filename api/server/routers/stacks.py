@@ -1,7 +1,5 @@
 """The lock and the history of a stack's deployments (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Swarm endpoints (v1.24 section 3.8): parse, call, reply."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from api.server.access.notes import notes_of

@@ -1,7 +1,5 @@
 """The volumes of the whole swarm: list, move, fail over, back up and restore (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Info, version, ping, events and auth (v1.24 section 3.3)."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Task endpoints (v1.24 section 3.10): parse, call, reply."""
 
-from __future__ import annotations
-
 import asyncio
 
 from aiohttp import web

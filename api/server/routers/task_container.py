@@ -7,8 +7,6 @@ Proxies that filter the API by paths have rules for `/containers` and `/exec`, a
 The pages were below `/tasks` once. Clients are led on from there, so a proxy sees the new path.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import urllib.parse
@@ -184,7 +182,7 @@ async def _join(connection: RawStream, first: bytes, tunnel: TunnelStream) -> No
             await asyncio.wait(tasks[:2], return_when=asyncio.FIRST_COMPLETED)
             for task in tasks:
                 task.cancel()
-    except* (ShoalError, OSError):
+    except* ShoalError, OSError:
         pass  # the node or the client is gone: the end of the connection says so
     connection.linger_s = LINGER_S
     await connection.close()

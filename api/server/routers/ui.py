@@ -1,7 +1,5 @@
 """Keys of this daemon's web UI (`--ui`): every administrator may open the web UI."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

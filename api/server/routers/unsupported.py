@@ -1,7 +1,5 @@
 """Endpoints of API 1.25 to 1.44 missing here: refused by name, not as an unknown page."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from api.errors import NotSupported

@@ -1,7 +1,5 @@
 """The values that a stack stores in the swarm (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

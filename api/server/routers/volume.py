@@ -1,7 +1,5 @@
 """Volume endpoints: parse, call, reply."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """Endpoints of WireGuard between nodes (api/server/ENDPOINTS.md)."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from api.server.backends import ClusterBackend

@@ -4,8 +4,6 @@ Invariant: after any interruption, the next import takes no half-made object for
 and moved there at once; a container has another name until all its files are there.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -5,8 +5,6 @@ names the root of a tree whose leaves hold keys with values, or buckets, each a 
 the value itself.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

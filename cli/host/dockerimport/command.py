@@ -4,8 +4,6 @@ The source is read from its data root and never changed, whether its dockerd run
 so an interrupted command can be run again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

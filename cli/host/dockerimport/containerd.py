@@ -4,8 +4,6 @@ dockerd calls such an image by the digest of its manifest or index; here, as eve
 digest of its configuration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from pathlib import Path

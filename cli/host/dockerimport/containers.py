@@ -3,8 +3,6 @@
 Objects chosen by dockerd are named (anonymous volumes, volumes of other containers), and ids become names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 An unreadable record is reported and left out. Names and ids for paths are checked first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Small files of a data root, and names for paths. Blocking."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable

@@ -5,8 +5,6 @@ the archive's bytes around the files' contents (`tar-split.json.gz`: a JSON obje
 archive again, byte for byte; the loading engine checks this.
 """
 
-from __future__ import annotations
-
 import errno
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """A request for a network like dockerd's, from dockerd's record. Pure."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

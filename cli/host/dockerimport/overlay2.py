@@ -1,7 +1,5 @@
 """Images and writable layers of dockerd's storage driver overlay2. Blocking."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Owners of imported files. With `userns-remap`, volumes have mapped ids on both sides, but here a container's own
 files have the container's ids. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The objects of a source to be taken over, given the existing ones. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar

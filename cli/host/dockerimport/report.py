@@ -1,7 +1,5 @@
 """An import's report to the user: a line for each object, the progress of a large object, and a summary."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TextIO

@@ -1,7 +1,5 @@
 """The content of a dockerd's data root, as plain values with checked names and ids."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """The engine that takes the objects over, through its API on a unix socket. Blocking."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any

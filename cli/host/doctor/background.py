@@ -1,7 +1,5 @@
 """Findings about the daemon's background tasks. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from api.server.routers.background import BackgroundTasks

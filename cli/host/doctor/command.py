@@ -1,7 +1,5 @@
 """`shoal doctor`: examines this host and its swarm, and names faults with their hints. Leaves nothing changed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Judges the overlay data path from this node to the others, by the daemon's probes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from api.types.debug import PeerCheck

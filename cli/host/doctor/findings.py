@@ -1,7 +1,5 @@
 """The doctor's findings, and their text. Pure."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 

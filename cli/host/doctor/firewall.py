@@ -3,8 +3,6 @@
 `worker.engine.networks.firewall.foreignrules` has the chains that the daemon opens for containers by itself.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """The faults of a host itself. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import msgspec

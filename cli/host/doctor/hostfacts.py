@@ -1,7 +1,5 @@
 """Reads the facts for `host.py`, `kernel.py` and `firewall.py`. Changes nothing; blocks for a few seconds at most."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Judges whether a kernel is fit for containers. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """Findings about `shoal.*` labels on this host's containers and volumes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

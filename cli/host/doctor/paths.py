@@ -1,7 +1,5 @@
 """Findings about file systems that do not respond. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from api.types.system import StalledPath

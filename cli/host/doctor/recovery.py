@@ -1,7 +1,5 @@
 """Judges lost records and unknown containers. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.server.routers.recovery import Losses, Rebuilt

@@ -1,7 +1,5 @@
 """The finding of the daemon's self-test. Pure."""
 
-from __future__ import annotations
-
 from api.types.system import SelfTestResult
 from base.hostsocket import DOCKER
 from cli.host.doctor.findings import Finding, fault, ok, warning

@@ -1,7 +1,5 @@
 """Judges the protection of the whole site. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.types.site import SiteReport

@@ -1,7 +1,5 @@
 """The faults of a swarm, as seen by a node. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import msgspec

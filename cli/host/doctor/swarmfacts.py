@@ -1,8 +1,6 @@
 """Asks a daemon, and the managers of its swarm, for the facts for `swarm.py`. Takes a few seconds at most, also without
 any response."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence

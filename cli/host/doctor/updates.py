@@ -1,7 +1,5 @@
 """Installed updates that are not in effect yet."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

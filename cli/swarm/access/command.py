@@ -1,7 +1,5 @@
 """The command line of `shoal access`."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import shlex

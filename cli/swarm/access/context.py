@@ -1,7 +1,5 @@
 """A client's key, and the file that `docker context import` reads."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 

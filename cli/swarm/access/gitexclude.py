@@ -1,7 +1,5 @@
 """Keeps a file with a private key out of the git repository in whose directory it was written."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path
@@ -21,7 +19,7 @@ def exclude(path: Path) -> bool:
         excludes.parent.mkdir(exist_ok=True)
         with excludes.open("a", encoding="utf-8") as file:
             file.write(f"\n{pattern}\n")
-    except (OSError, subprocess.TimeoutExpired):  # such as without git
+    except OSError, subprocess.TimeoutExpired:  # such as without git
         return False
     return True
 

@@ -1,7 +1,5 @@
 """Chooses where a certificate's private key is written if the user names no file."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

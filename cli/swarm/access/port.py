@@ -1,7 +1,5 @@
 """Opens the port for client certificates in the managers' firewalls."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.client.client import Client

@@ -1,7 +1,5 @@
 """The Compose file that a build gets. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _SWARM_KEYS: Final = {

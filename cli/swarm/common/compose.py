@@ -1,7 +1,5 @@
 """Runs `docker compose`, which parses the file and builds the images, and reads the project's files."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -212,7 +210,7 @@ class Project:
                 for loaded in yaml.load_all(userfiles.read_bytes(Path(path)), yaml.BaseLoader):
                     if isinstance(loaded, dict) and loaded.get("name"):
                         document["name"] = userfiles.check_document(loaded["name"])
-        except (OSError, yaml.YAMLError, InvalidArgument, RecursionError):
+        except OSError, yaml.YAMLError, InvalidArgument, RecursionError:
             return ""
         return str(self._render_alone(document).get("name", "")) if paths else ""
 

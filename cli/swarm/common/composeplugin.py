@@ -1,8 +1,6 @@
 """Finds Compose's own program. Through the docker CLI, reading a project takes more than twice the CPU time: the CLI
 starts, and runs the plugin once more to ask for its version."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

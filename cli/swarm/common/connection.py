@@ -1,7 +1,5 @@
 """Opens the client for a command's `-H` and `--context`."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The names in env files. Only Compose interprets their values."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ The choice is made once, by requests that only read, before the command sends an
 managers, and what a command has on one host, such as a build or an exec, stays within its reach.
 """
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import threading

@@ -1,7 +1,5 @@
 """Says on which nodes a published port is not open to everyone. That is often intended, so it fails no command."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What git knows about a project. Without git or a repository, it knows nothing, which is no error."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess
@@ -127,5 +125,5 @@ def _execute(directory: Path, *arguments: str, encoding: str = "utf-8") -> subpr
             timeout=TIMEOUT_S,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return None

@@ -1,7 +1,5 @@
 """The registry credentials that `docker login` has stored on this machine, or that the environment has."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os
@@ -36,7 +34,7 @@ def _parse_variable(text: str) -> dict[str, Any]:
     try:
         auths = json.loads(text).get("auths") or {}
         return {address: {"auth": str(entry["auth"])} for address, entry in auths.items()}
-    except (ValueError, AttributeError, KeyError, TypeError):
+    except ValueError, AttributeError, KeyError, TypeError:
         output.warn(f'{VARIABLE} is ignored: expected JSON like {{"auths": {{"REGISTRY": {{"auth": "BASE64"}}}}}}')
         return {}
 
@@ -77,6 +75,6 @@ def _from_helper(helper: str, registry: str) -> dict[str, str]:
         done = subprocess.run(command, input=registry.encode(), capture_output=True, timeout=HELPER_S, check=True)
         credentials = json.loads(done.stdout)
         user, secret = credentials["Username"], credentials["Secret"]
-    except (OSError, subprocess.SubprocessError, ValueError, KeyError):
+    except OSError, subprocess.SubprocessError, ValueError, KeyError:
         return {}
     return {"identitytoken": secret} if user == "<token>" else {"username": user, "password": secret}

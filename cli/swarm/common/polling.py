@@ -1,7 +1,5 @@
 """How commands wait for the swarm: they ask again after a pause, until a time limit."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

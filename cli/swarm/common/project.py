@@ -1,7 +1,5 @@
 """The stack that a command means in a directory with a Compose file."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

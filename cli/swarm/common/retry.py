@@ -1,7 +1,5 @@
 """Repeats requests during an election or a restart of the manager."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final, TypeVar

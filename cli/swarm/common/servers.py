@@ -1,7 +1,5 @@
 """Recognizes the commands that start a database server. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shlex

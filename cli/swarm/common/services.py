@@ -1,7 +1,5 @@
 """Finds the services and tasks that a user's name stands for."""
 
-from __future__ import annotations
-
 import argparse
 
 from api.client.client import Client, segment

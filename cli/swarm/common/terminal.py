@@ -1,7 +1,5 @@
 """Connects this process's standard streams to an attached container."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

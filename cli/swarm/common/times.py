@@ -1,7 +1,5 @@
 """Times as users type and read them."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 
@@ -16,7 +14,7 @@ def since_of(text: str | None, now: int) -> int:
             return max(int(datetime.fromisoformat(text).timestamp() * 1e6) * 1000, 0)
         hours = re.sub(r"^(\d+)d$", lambda match: f"{int(match[1]) * 24}h", text or "0")
         return max(parse_moment(hours, now), 0)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidArgument(
             f"invalid --since {text}: use a duration such as 90m, or a time such as 2026-01-31T14:00:00Z"
         ) from None

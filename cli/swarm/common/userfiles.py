@@ -1,7 +1,5 @@
 """Reads the user's files within limits: a mistaken path or a runaway YAML anchor must not exhaust the memory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final, TypeVar
 

@@ -1,7 +1,5 @@
 """The command line of `shoal deploy`, and the order of its phases."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """What deployments and rollbacks share: begin a revision, run the loop for the verdict, and record the result."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Mapping, Sequence

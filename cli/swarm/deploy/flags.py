@@ -1,7 +1,5 @@
 """The flags that `shoal deploy` and `shoal rollback` share."""
 
-from __future__ import annotations
-
 import argparse
 from functools import partial
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """`shoal history`: the revisions of a stack, and their differences."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Holds the lock of a stack, and records the holder's revision."""
 
-from __future__ import annotations
-
 import contextlib
 import getpass
 import os
@@ -139,6 +137,6 @@ def hold_lock(client: Client, stack: str, *, timeout_s: float, dry_run: bool) ->
 def _describe_user() -> str:
     try:
         name = getpass.getuser()
-    except (KeyError, OSError):  # a CI container may have no entry for its user
+    except KeyError, OSError:  # a CI container may have no entry for its user
         name = f"uid {os.getuid()}"
     return output.make_printable(f"{name[:100]}@{socket.gethostname()[:64]}")

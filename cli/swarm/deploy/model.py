@@ -1,7 +1,5 @@
 """The objects that a Compose file stands for. Pure."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 from collections.abc import Callable, Collection, Mapping

@@ -1,7 +1,5 @@
 """The nodes on which a planned service may run. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.errors import InvalidArgument

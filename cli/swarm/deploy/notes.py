@@ -1,7 +1,5 @@
 """Keeps warnings few, so that a rare one is seen: merges those with one text, and recognizes repeated ones. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from typing import Final

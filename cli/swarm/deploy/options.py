@@ -1,7 +1,5 @@
 """The options of a deployment, as the code below its command gets them. Pure."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.types.stacks import TIMEOUT_S

@@ -1,7 +1,5 @@
 """Where a deployment comes from: its files, values and commit. A plan begins with that, and a revision keeps it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Sequence
 from pathlib import Path

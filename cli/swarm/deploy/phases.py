@@ -1,7 +1,5 @@
 """The phases of `shoal deploy` from the Compose file to the plan: read, check, build and plan."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext

@@ -1,7 +1,5 @@
 """Asks the managers how far the change of a service has come."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from api.client.client import Client

@@ -3,8 +3,6 @@
 The deployment check notices none of these: a site works without its password, its backups or a colleague's commits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from api.rules.labels import publishing

@@ -1,7 +1,5 @@
 """The error for a deployment that is refused before it changes anything."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.errors import InvalidArgument

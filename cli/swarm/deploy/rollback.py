@@ -1,7 +1,5 @@
 """`shoal rollback`: deploys an earlier revision of a stack."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

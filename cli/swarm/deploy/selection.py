@@ -1,7 +1,5 @@
 """The part of a stack that a deployment of selected services changes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace

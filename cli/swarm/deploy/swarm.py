@@ -1,7 +1,5 @@
 """What a stack has in the swarm now."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable, Mapping

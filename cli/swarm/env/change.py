@@ -1,7 +1,5 @@
 """`shoal env set` and `unset`: store values, and put them into the services that use them. No project is needed."""
 
-from __future__ import annotations
-
 import argparse
 import getpass
 import os

@@ -1,7 +1,5 @@
 """`shoal env import`: stores a project's private files, and records how the stack is deployed. It deploys nothing."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence

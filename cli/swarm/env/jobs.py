@@ -1,7 +1,5 @@
 """Services wait for the jobs that `shoal env set` runs again. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Chooses the Compose files, profiles and env files that an import records for a stack."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import shlex

@@ -1,7 +1,5 @@
 """`shoal env mv`: gives a stored or recorded file another path. No service changes."""
 
-from __future__ import annotations
-
 import argparse
 import posixpath
 

@@ -1,7 +1,5 @@
 """What a name on the command line stands for: a variable, `FILE:VARIABLE`, or a stored file. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Final

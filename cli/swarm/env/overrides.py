@@ -4,8 +4,6 @@ Compose merges such a file by itself. It has the settings for development in mos
 some, so only the running services can tell which.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 

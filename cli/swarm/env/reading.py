@@ -1,7 +1,5 @@
 """`shoal env ls`, `get`, `export` and `clear`."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

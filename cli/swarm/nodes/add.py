@@ -1,7 +1,5 @@
 """`shoal node add`: from a host with SSH to a node of the swarm."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

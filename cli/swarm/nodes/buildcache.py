@@ -1,7 +1,5 @@
 """The packages that managers have built, kept on the client for further hosts."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

@@ -1,7 +1,5 @@
 """The upgrade to the release whose published ports obey the host's firewall closes no port by surprise."""
 
-from __future__ import annotations
-
 from importlib import resources
 from typing import Final
 

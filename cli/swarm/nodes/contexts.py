@@ -1,7 +1,5 @@
 """The docker context of a swarm: creates it, and keeps it in step with the managers."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Makes plain `docker` work on a node: for its SSH user, with sudo, and for `docker -H ssh://HOST`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

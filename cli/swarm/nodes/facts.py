@@ -1,7 +1,5 @@
 """What a host has, and whether Shoal can run there. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address

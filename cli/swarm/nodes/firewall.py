@@ -4,8 +4,6 @@ They only add and remove Shoal's own rules, and never turn a firewall on or relo
 swarm's ports open for single nodes, because VXLAN has no authentication.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Runs commands as root on a host, and reaches its daemon, over one SSH connection."""
 
-from __future__ import annotations
-
 import contextlib
 import getpass
 import shlex

@@ -1,7 +1,5 @@
 """`shoal node ls`."""
 
-from __future__ import annotations
-
 import argparse
 from collections import Counter
 

@@ -5,8 +5,6 @@ host builds that, so the client needs no tools of Debian, and its system and arc
 get only the builds of their swarm's managers, which can run anything on them anyway.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import re
@@ -140,7 +138,7 @@ def checked_file(path: str) -> PackageFile:
         name, version, architecture = fields["Package"], fields["Version"], fields["Architecture"]
     except OSError as error:
         raise InvalidArgument(f"cannot read the package {path}: {error.strerror or error}") from None
-    except (ValueError, KeyError, EOFError, tarfile.TarError, zstandard.ZstdError):
+    except ValueError, KeyError, EOFError, tarfile.TarError, zstandard.ZstdError:
         raise InvalidArgument(f"{path} is not a Debian package: script/package builds one") from None
     if name != "shoal":
         raise InvalidArgument(f"{path} is the package {name}, not shoal")

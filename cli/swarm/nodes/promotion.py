@@ -1,7 +1,5 @@
 """Promotes a worker, and undoes that if the managers cannot reach it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.client.client import Client

@@ -4,8 +4,6 @@ The swarm's own state shows only that the leader reaches each of them. A firewal
 still keep them apart, and then they elect no new leader.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Sequence
 from typing import Final

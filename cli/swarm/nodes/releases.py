@@ -1,7 +1,5 @@
 """Refuses a package that would skip a release. Managers notice a skip only after the installation. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.errors import Conflict

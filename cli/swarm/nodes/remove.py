@@ -1,7 +1,5 @@
 """`shoal node remove`: moves a node's tasks and volumes away, and takes it out of the swarm. Its data stays."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import posixpath

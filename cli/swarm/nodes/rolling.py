@@ -1,7 +1,5 @@
 """`shoal node upgrade` and `reboot`: one node at a time, until the first problem."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 from collections.abc import Callable, Collection, Iterator

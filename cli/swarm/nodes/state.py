@@ -1,7 +1,5 @@
 """The swarm at one moment, and what may be done to a node in it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 

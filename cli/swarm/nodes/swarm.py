@@ -1,7 +1,5 @@
 """Reads and changes nodes through a manager, and waits for results."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 

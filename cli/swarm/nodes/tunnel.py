@@ -1,7 +1,5 @@
 """The WireGuard link of an added node: a new swarm's settings, and the trial in both directions."""
 
-from __future__ import annotations
-
 import contextlib
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final

@@ -1,7 +1,5 @@
 """Tries the port of overlay networks between a new host and a node, for a swarm without WireGuard."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Sequence

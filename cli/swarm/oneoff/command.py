@@ -1,7 +1,5 @@
 """The command line of `shoal run`, and the life of its temporary service."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Tells a lost connection from the end of a command's output. Both look the same in the attached stream."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import socket
@@ -58,7 +56,7 @@ class ConnectionWatch:
                 while not is_last:
                     is_last = self._has_ended.wait(PING_S)
                     is_last |= not _ping(self._connection)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self._is_lost = True
             with contextlib.suppress(OSError):
                 stream.shutdown(socket.SHUT_RDWR)

@@ -1,7 +1,5 @@
 """Removes the temporary services of `shoal run` that was detached, or whose client could not do so."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from typing import Final

@@ -4,8 +4,6 @@ A database's own lock does not help, because each container has its own process 
 their service, such as a migration of SQLite or an import of uploads, so not all data becomes read-only.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The temporary service of a one-off task. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What `shoal run` says about a command that it is not, or no longer, attached to. Pure."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """`shoal site` with `status`, `set`, `off`, `backup`, `snapshots` and `forget`."""
 
-from __future__ import annotations
-
 import argparse
 import time
 from typing import Final

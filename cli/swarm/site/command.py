@@ -1,7 +1,5 @@
 """The command line of `shoal site`."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The user's files with the credentials and the key."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Iterable

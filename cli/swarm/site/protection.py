@@ -1,7 +1,5 @@
 """How well a site is protected, in words, for `shoal site`, `shoal status` and `shoal doctor`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.types.labels import DISPOSABLE

@@ -1,7 +1,5 @@
 """`shoal site restore` and `shoal site take-over`."""
 
-from __future__ import annotations
-
 import argparse
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """`shoal ls` and `shoal ps`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The order in which services start, by their label `shoal.after`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from api.types.labels import AFTER, STACK_LABEL

@@ -1,7 +1,5 @@
 """`shoal rm` and `shoal volume rm`. Data is listed, and removed only with the user's consent."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """`shoal stop` and `shoal start`. The managers store that a service is stopped, and these commands keep the order."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """`shoal scale`, `restart` and `promote`: one change of each service, and the command waits for the result."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import re

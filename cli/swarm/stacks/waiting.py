@@ -1,7 +1,5 @@
 """Waits for the changes of several services, with a line of progress for each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 

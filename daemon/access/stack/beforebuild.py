@@ -6,8 +6,6 @@ So a name with a variable inside a stage, an `ONBUILD` trigger, a remote Dockerf
 found only at their use.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A request of a stack's certificate, as the rule of its route gets it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Every request of a stack's certificate passes here."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Which of this manager's images a stack's certificate may use, and which names it may give."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """The routes that a stack's certificate may use, each with its rule. All others are refused."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Sends entries to the other nodes that keep a copy, so that they outlive the node that received the request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A bounded log of JSON lines: `NAME.log`, and older files from `NAME.log.1` on. Blocking."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator, Sequence
@@ -58,5 +56,5 @@ class RotatedLog:
                 for line in file:
                     try:
                         yield _decode(line)
-                    except (msgspec.DecodeError, UnicodeDecodeError):
+                    except msgspec.DecodeError, UnicodeDecodeError:
                         continue

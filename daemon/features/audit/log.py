@@ -3,8 +3,6 @@
 The node that receives a request writes its entry, because only it knows the client. So it does not matter who leads.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from contextlib import suppress

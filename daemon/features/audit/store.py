@@ -1,7 +1,5 @@
 """This node's audit files, and the queue that keeps requests from waiting for the disk."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

@@ -1,7 +1,5 @@
 """The names of objects that requests refer to: the docker CLI mostly sends IDs."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING
 

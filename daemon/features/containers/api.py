@@ -1,7 +1,5 @@
 """The routes of the swarm-wide API. On a node that is no manager they are the local ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final

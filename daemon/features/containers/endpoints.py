@@ -1,7 +1,5 @@
 """The endpoints that reach other nodes, by method and route. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 LIST: Final = ("GET", "/containers/json")

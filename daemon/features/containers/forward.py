@@ -1,7 +1,5 @@
 """Forwards a request about a container to its node, and the response back."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Final
@@ -84,7 +82,7 @@ async def _relay_response(request: web.Request, exchange: Exchange) -> web.Strea
     try:
         async for data in exchange.pieces():
             await response.write(data)
-    except (ShoalError, ConnectionError):
+    except ShoalError, ConnectionError:
         if request.transport is not None:
             request.transport.close()  # without the last chunk, so that the client sees a broken stream
     return response

@@ -1,7 +1,5 @@
 """`GET /containers/json` for all nodes."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec
@@ -71,7 +69,7 @@ def _parse_rows(body: bytes, node: str) -> list[Row]:
     try:
         decoding.from_json(body, list[_Required])
         rows = decoding.from_json(body, list[Row])
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise Unavailable("its response is malformed") from None
     return [row | {"Labels": row["Labels"] | {NODE_LABEL: node}} for row in rows]
 

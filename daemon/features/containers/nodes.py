@@ -1,7 +1,5 @@
 """Finds containers on the other nodes, and remembers which nodes did not respond."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """A node's side: its containers, for the clients of managers."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Finds the nodes that have containers of a Compose project. The project's directories there may have its data."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode

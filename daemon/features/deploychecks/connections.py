@@ -1,7 +1,5 @@
 """The connections with which a deployment tries an address. The caller chooses the peer; no name is resolved."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from typing import Final

@@ -1,7 +1,5 @@
 """Asks the nodes whether a service's new tasks are still changing their data (`worker.exec.datachanges`)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The published ports that each node's firewall keeps closed."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The ports that programs use on each node. A published port would take their connections."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from api.types.container import TASK_ID_LABEL

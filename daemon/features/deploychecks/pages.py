@@ -4,8 +4,6 @@ A stack's certificate can deploy a program that redirects anywhere. So every req
 same host name, and only to routes of the same stack.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from http import HTTPStatus
 from urllib.parse import urlsplit

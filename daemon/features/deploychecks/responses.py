@@ -1,7 +1,5 @@
 """Tries a service as a visitor would: its URLs at one of the HTTP proxies, and its published ports."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
@@ -94,6 +92,6 @@ async def _probe_port(address: str, port: int, timeout_s: float) -> PortResponse
             head = await connections.fetch_head(address, f"http://{join_host_port(address, port)}/")
     except TimeoutError:
         return PortResponse(port=port, is_timeout=True)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return PortResponse(port=port)
     return PortResponse(port=port, status=head.status)

@@ -3,8 +3,6 @@
 Commits are not synced: a power loss may cost the last minutes, but does not damage the file.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

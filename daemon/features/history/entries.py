@@ -3,8 +3,6 @@
 Entries name the settings that an update has changed, but not their values, which may be passwords.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 

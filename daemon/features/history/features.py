@@ -1,7 +1,5 @@
 """Entries of the timeline for alerts, deployments and the moves and restores of volumes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

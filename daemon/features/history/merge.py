@@ -1,7 +1,5 @@
 """Combines the timelines of several managers, and the usage of several nodes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Follows the list of problems, and says which entries of the timeline to write. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

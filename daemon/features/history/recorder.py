@@ -1,7 +1,5 @@
 """Writes a manager's timeline. Every manager records what it sees in its own copy of the store."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

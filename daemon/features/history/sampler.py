@@ -1,7 +1,5 @@
 """Measures what this node and its services use."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Mapping

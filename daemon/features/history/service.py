@@ -1,7 +1,5 @@
 """The history of the whole swarm: what a node records and serves, and how a manager collects it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final

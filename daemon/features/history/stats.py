@@ -1,7 +1,5 @@
 """The present usage of services and nodes, from each node's last sample. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@ History is never a reason for the daemon to fail. What a full disk refuses is tr
 file is set aside.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

@@ -1,7 +1,5 @@
 """Computes the usage between two readings of a node's counters, and chooses the resolution of a query. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds out who has the space of a disk that is nearly full."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Names what has the space of a full disk, and the command that frees it. Pure."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path

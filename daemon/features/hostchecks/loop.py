@@ -1,7 +1,5 @@
 """Reads the facts for `rules.py` every few seconds. Heartbeats carry the findings."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

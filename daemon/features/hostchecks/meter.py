@@ -1,8 +1,6 @@
 """Reads the facts for `shortages.py`. Single containers are measured only when the host is short of something, so that
 an idle node does little work."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final

@@ -5,8 +5,6 @@ cgroups' limits follow `limits.replica_pids_limits`. Those add up to the service
 between two passes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Judges the facts of a host that change while it runs. `shoal doctor` uses the same rules. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Judges the memory, CPUs and process IDs of a host, and names those who use the most. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Which volumes of a node `shoal volume adopt` makes the data of a service. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.errors import InvalidArgument, NotFound

@@ -1,7 +1,5 @@
 """Serves `/swarm/volumes`. On a manager it works for the whole swarm, elsewhere for this host alone."""
 
-from __future__ import annotations
-
 import asyncio
 import posixpath
 import socket
@@ -187,7 +185,7 @@ class VolumeApi:
             try:
                 async with asyncio.timeout(LIST_S):
                     missing -= set((await self._query_node(view, node.id, Query(images=sorted(missing)))).images)
-            except (ShoalError, TimeoutError):
+            except ShoalError, TimeoutError:
                 return Images()
         return Images(images=sorted(missing))
 

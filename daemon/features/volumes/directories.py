@@ -1,7 +1,5 @@
 """Refuses a failover, a restore or an adoption after which a service would start on an empty directory. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from api.errors import Conflict

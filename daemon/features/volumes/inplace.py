@@ -1,7 +1,5 @@
 """Whether `shoal volume restore --replace` may put a project's directories back at their paths. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from api.errors import Conflict

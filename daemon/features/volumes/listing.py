@@ -1,7 +1,5 @@
 """The swarm's volumes as users see them: what the nodes have, joined with the managers' state. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

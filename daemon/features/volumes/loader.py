@@ -1,7 +1,5 @@
 """Loads the code for copies of volumes on demand. It imports gRPC, which a single host does without."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Whether a user may remove a volume from a node. Pure."""
 
-from __future__ import annotations
-
 from api.errors import Conflict
 from api.types.objects import Node
 from api.types.volumepeers import VolumeInfo

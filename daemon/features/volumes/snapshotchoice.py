@@ -1,7 +1,5 @@
 """Which snapshots belong to a service, and which one a restore takes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What the nodes must be asked before a deployment, and their responses as the plan needs them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from api.types.dataplan import DataRequest

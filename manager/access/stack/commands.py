@@ -1,7 +1,5 @@
 """What a stack's certificate needs to act inside a task. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The class of each field of the specs of services, networks, secrets and configs. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The grants that labels need. A `shoal.*` label without a class in `labelgrants` needs one with its value. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from api.rules.access.grants import Need, ungrantable_need

@@ -4,8 +4,6 @@ A stored object belongs to the stack in its label. A new object and a volume hav
 the stacks `shop` and `shop_eu`, so names are compared with all stacks that the store knows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from functools import cached_property

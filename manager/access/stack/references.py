@@ -1,7 +1,5 @@
 """What a spec needs for the objects that it names. They may not exist yet, as when a revision begins. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

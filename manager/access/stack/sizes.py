@@ -1,7 +1,5 @@
 """What would be so expensive that it stalls each leader, or the sessions of nodes, for all stacks. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Whether a scope allows a whole spec. Each check raises Forbidden. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import Final

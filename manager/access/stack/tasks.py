@@ -1,7 +1,5 @@
 """How nodes run the tasks of a stack that has had a certificate. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

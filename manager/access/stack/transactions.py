@@ -1,7 +1,5 @@
 """Runs an operation for a stack's certificate on the leader, and checks what its transaction is about to write."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import msgspec

@@ -1,8 +1,6 @@
 """What a spec needs for the volumes that exist on the nodes. The store does not know them all, and a mount gets an
 existing volume whatever its own options say. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 

@@ -12,8 +12,6 @@ It never gives consent on the user's behalf, and the record owns the data at any
 with what the nodes have, and again in the transaction that begins a deployment.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Each mount of the file is first matched with the recorded data that it continues
 data, the change needs the user's word: a flag, or a volume that the user has filled.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import NamedTuple
 

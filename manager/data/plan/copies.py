@@ -1,7 +1,5 @@
 """Which nodes have the data that the services of a deployment need. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from api.rules.specs import constraints

@@ -1,7 +1,5 @@
 """How a user can finish a refused edit with the data: which files to copy where, and which services to stop. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Collection, Iterator
 from pathlib import PurePosixPath

@@ -1,7 +1,5 @@
 """A service waits for data that is lost. Removing it and deploying it again is no consent to start empty. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from api.types.datarecords import RecordedMount

@@ -3,8 +3,6 @@
 The scheduler keeps outdated members from starting alone. The plan only says so before anything has changed.
 """
 
-from __future__ import annotations
-
 from api.types.volumesets import VolumeSet
 from api.types.volumeviews import TransferBody
 from manager.data.places import name_for_slot, replicas_of

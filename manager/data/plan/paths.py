@@ -3,8 +3,6 @@
 `changes.py` has the mounts that take the place of a recorded one.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the recorded data that each mount of a file continues. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

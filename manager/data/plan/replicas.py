@@ -3,8 +3,6 @@
 Either needs the user's word, in a deployment, a rollback and `shoal scale` alike.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Data has one writer, unless its sharing was declared. A service gives data up before another one gets it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The facts that all steps of a plan read, and the results that they add. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property

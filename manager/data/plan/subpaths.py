@@ -1,7 +1,5 @@
 """A path gets other data when its mount keeps the volume, but names another `subpath` of it. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 
 from api.types.datarecords import RecordedMount

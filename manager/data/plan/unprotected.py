@@ -1,7 +1,5 @@
 """Tells the default backups which directories are a project's, and names new data that no backup can have. Pure."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.rules.labels import backuplabels

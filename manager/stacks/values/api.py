@@ -1,7 +1,5 @@
 """Serves `/swarm/stacks/{name}/values` on any manager: checks requests, reads here, and writes at the leader."""
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ The revisions of a stack do not fit into one transaction. So the record keeps ea
 applies it to the revisions before it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace

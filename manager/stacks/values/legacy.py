@@ -4,8 +4,6 @@ With a Compose file in a subdirectory, that client read the private files above 
 stored, and recorded no use of them. A rollback to such a revision would bring revoked values back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The leader's operations on a stack's values. Each needs the stack's lock, and can be repeated."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

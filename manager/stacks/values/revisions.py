@@ -1,7 +1,5 @@
 """What the changes of a stack's history mean for its values. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Only a client with the project can find that out. Each revision keeps what its c
 the services that it leaves as they are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, TypeVar
 

@@ -1,7 +1,5 @@
 """How the record of a stack's values changes. A new value never replaces an earlier version. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

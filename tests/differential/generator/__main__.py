@@ -4,8 +4,6 @@ Each new kind of difference is cut down, and printed as the steps of a scenario.
 ends the search after the sequences that are being played. `values.txt` has the values of flags.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

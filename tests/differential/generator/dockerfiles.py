@@ -5,8 +5,6 @@ whether the build succeeds, and the image's configuration and files; with `--wor
 about the Dockerfile.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

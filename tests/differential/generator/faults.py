@@ -5,8 +5,6 @@ differ: `shoald` and dockerd are compared by the fault that each of them names. 
 looks for them for many seconds.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Reads what flags a docker command has from its own help. Pure."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

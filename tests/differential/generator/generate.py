@@ -4,8 +4,6 @@ A container either stays (a sleep, in the background) or ends by itself, and the
 response hangs on how fast an engine is.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable, Collection, Mapping

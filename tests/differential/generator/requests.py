@@ -1,7 +1,5 @@
 """Requests as SDKs send them: bodies whose fields are drawn from requests.txt. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass

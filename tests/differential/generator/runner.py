@@ -1,7 +1,5 @@
 """Plays sequences on both engines, and says what they differ in."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

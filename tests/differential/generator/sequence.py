@@ -1,7 +1,5 @@
 """A sequence of docker commands as data that can be cut down, and as shell steps. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

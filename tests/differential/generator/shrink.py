@@ -1,7 +1,5 @@
 """Cuts a sequence down to the fewest commands and flags that still show a difference. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

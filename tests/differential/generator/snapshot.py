@@ -1,7 +1,5 @@
 """What an engine has after a sequence, and what its containers see, as one JSON value; and how it is emptied again."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Requests whose body a tool derives from an earlier response of the same engine."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

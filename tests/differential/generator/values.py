@@ -1,7 +1,5 @@
 """Values for the flags of docker commands, read from values.txt."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`shoal access` on three managers, with the docker CLI as the client."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

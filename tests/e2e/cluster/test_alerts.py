@@ -4,8 +4,6 @@ The receiver runs on the lab's registry host, which no incident touches. Inciden
 the same time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """The audit log of a swarm whose requests are forwarded, and whose leader dies."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Every long-lived task of a running daemon is failed once. The daemon lists them, so new ones are included."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A laptop and a CI job keep working while the manager of their contexts is powered off, and then replace it."""
 
-from __future__ import annotations
-
 import shutil
 import time
 

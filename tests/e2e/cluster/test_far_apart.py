@@ -1,7 +1,5 @@
 """Five nodes in three sites, 150 ms and lost packets between them: all that works on one switch works here."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -1,7 +1,5 @@
 """A task fills the disk of a manager. The swarm can still be changed, and the space comes back."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab import swarm

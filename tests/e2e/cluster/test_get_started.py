@@ -3,8 +3,6 @@
 The hosts already run the daemon. tests/hosts/test_nodes.py and tests/integration/daemon/test_readme.py install it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """What remains of a service that crashed and was removed."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator, Iterator

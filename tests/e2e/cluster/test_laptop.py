@@ -1,7 +1,5 @@
 """Every client command works for an ordinary user on a machine without a daemon, over SSH and with a certificate."""
 
-from __future__ import annotations
-
 import shlex
 import signal
 import subprocess

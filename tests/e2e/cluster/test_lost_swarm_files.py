@@ -4,8 +4,6 @@ starts, the tasks' containers run on, and the node is back in its swarm, or says
 `w1` is the only manager of its swarm, the others are together in one. CI takes a few cases, `SHOAL_LONG=1` all.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

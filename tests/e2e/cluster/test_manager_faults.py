@@ -3,8 +3,6 @@
 All hosts keep their state in memory (a tmpfs, whose size can be changed) and see the time through libfaketime.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

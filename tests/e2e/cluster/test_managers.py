@@ -1,7 +1,5 @@
 """Faults of managers, by name and with deadlines: leaders die, pause and are cut off; managers move, or are lost."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time

@@ -1,7 +1,5 @@
 """A replicated service of the last release keeps its members through an upgrade, and through a downgrade."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from lab import swarm

@@ -1,7 +1,5 @@
 """`shoal node add` and `remove` over OpenSSH, on hosts that already run the daemon. tests/hosts has the rest."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

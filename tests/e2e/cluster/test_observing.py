@@ -1,7 +1,5 @@
 """What a swarm says of itself: its events on each manager, and what page, `shoal doctor` and metrics find wrong."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The port of the peer channel gives way to containers, and a setting moves or disables it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Three managers of 1 GB, each with a small ext4 disk. No greedy container ends the database or the quorum."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

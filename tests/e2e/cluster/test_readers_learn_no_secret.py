@@ -1,8 +1,6 @@
 """A marker in every field that can hold a password, a failure of each operation that uses the field, and a search for
 the marker in all that readers, alert receivers and the audit log get."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

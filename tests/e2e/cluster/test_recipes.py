@@ -1,7 +1,5 @@
 """The manual's recipes for a CDN and for a host that only builds, with their commands."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import textwrap

@@ -1,7 +1,5 @@
 """The last release is upgraded node by node under load, and downgraded again. Older ones are upgraded while stopped."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """On a host of 1 GB, the kernel ends the culprit and not the service with data, and the problem names the culprit."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

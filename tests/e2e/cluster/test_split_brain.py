@@ -1,7 +1,5 @@
 """A second swarm or node with the same identity, or a node's earlier self: the swarm and its containers go on."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

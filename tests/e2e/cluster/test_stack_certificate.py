@@ -1,7 +1,5 @@
 """The site of docs/guides/get-started.md, deployed from a CI runner with a stack's certificate, through a follower."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """A swarm of five hosts: what a user does with it by the docker CLI, and what faults must not break."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import Counter

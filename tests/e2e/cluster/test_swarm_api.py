@@ -1,7 +1,5 @@
 """The endpoints of nodes and of the swarm (v1.24 sections 3.7 and 3.8) over HTTP: two hosts found, join and leave."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

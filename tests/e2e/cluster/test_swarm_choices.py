@@ -1,7 +1,5 @@
 """What a user chooses with a swarm, and how its managers keep their secrets, by the docker CLI of today."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 

@@ -1,8 +1,6 @@
 """A swarm of five with a full manager, a full worker and a worker whose records are lost keeps its services up, and is
 whole again by itself once there is room."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Every call of docker-py about swarms at API 1.44, from the first node's `init` to the last one's `leave`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import docker as sdk

@@ -1,7 +1,5 @@
 """The plain docker CLI reaches the containers of all nodes through a manager."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """The web UI of a swarm of five, in a browser: what is asked for there happens, and what happens is seen."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 

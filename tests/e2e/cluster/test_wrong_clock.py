@@ -1,7 +1,5 @@
 """A host that boots with its clock far off says so, keeps its log quiet, and comes back once the clock is set."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab import swarm

@@ -1,7 +1,5 @@
 """Bad input to a single host: a clear error, the right status, nothing left behind."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

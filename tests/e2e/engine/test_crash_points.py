@@ -5,8 +5,6 @@ Images and plugins have theirs in images/test_image_crashes.py and plugin/test_p
 points, and also the second and later times that each is reached.
 """
 
-from __future__ import annotations
-
 import http.client
 import os
 

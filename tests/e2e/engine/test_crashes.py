@@ -4,8 +4,6 @@ and nothing is left behind.
 SHOAL_CRASH_ROUNDS sets the number of rounds (6), SHOAL_CRASH_SEED the first seed.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import threading

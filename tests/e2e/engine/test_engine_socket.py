@@ -1,8 +1,6 @@
 """Containers that steer their engine mount dockerd's socket, and some dockerd's volumes. They get ours where no dockerd
 is."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ after many containers.
 SHOAL_CYCLES sets the number of create/start/remove cycles (40).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -4,8 +4,6 @@ room works, and all is well again once there is room.
 SHOAL_LONG=1 lets writes of records fail in 39 ways, not only in three.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A file system that does not respond affects only the containers that use it."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

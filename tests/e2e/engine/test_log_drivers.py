@@ -1,7 +1,5 @@
 """Remote log drivers against receivers that are real: what they get, and that nothing is lost when either end dies."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -4,8 +4,6 @@ what runs goes on, and nothing that was there is lost.
 CI takes the files of the records. SHOAL_LONG=1 takes all files.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A daemon with more than 1,024 open descriptors, the limit of `select()`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

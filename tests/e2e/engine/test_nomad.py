@@ -1,7 +1,5 @@
 """Nomad's Docker driver, inside a lab host."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

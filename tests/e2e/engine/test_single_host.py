@@ -1,7 +1,5 @@
 """Everything a user does on one host, by the docker CLI."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

@@ -1,7 +1,5 @@
 """kill -9 of the daemon and power loss of its host: containers run on, or come back to a true record."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab.lab import Lab

@@ -1,7 +1,5 @@
 """Info, version, ping, the general rules of the API, CORS and the life of `docker run`, over the real API."""
 
-from __future__ import annotations
-
 import re
 import socket
 from pathlib import Path

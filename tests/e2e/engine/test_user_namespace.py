@@ -1,7 +1,5 @@
 """A swarm of two hosts that each have a user namespace, as unprivileged LXC containers do."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Volumes over the real API: every field, body key, filter and status of the document, and a volume plugin."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """What clients of today save here, an older dockerd loads, and the other way round."""
 
-from __future__ import annotations
-
 from lab.dockerd import dockerd, load
 from lab.unixhttp import ask
 from tests.e2e.conftest import RUN

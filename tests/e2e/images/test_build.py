@@ -1,7 +1,5 @@
 """POST /build over HTTP, as clients without a CLI send it: every parameter, every kind of context, every ending."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

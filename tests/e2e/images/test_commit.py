@@ -1,7 +1,5 @@
 """POST /commit, and what else is promised of images, against a host's engine."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -1,8 +1,6 @@
 """kill -9 of the daemon in the middle of a build, a load, a pull and a removal: nothing dangles afterwards, what is
 listed works, and a second try succeeds."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

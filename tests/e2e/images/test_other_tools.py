@@ -1,7 +1,5 @@
 """Images between this engine, skopeo and dockerd: what one writes, the others read."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

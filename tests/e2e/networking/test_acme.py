@@ -1,7 +1,5 @@
 """Certificates from an ACME server, which is Pebble inside the lab."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import timedelta

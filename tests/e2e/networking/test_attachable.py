@@ -1,7 +1,5 @@
 """Containers that users run by themselves on a network of the swarm, by the docker CLI of today."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab.lab import Lab

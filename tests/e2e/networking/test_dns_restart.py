@@ -1,7 +1,5 @@
 """The embedded DNS outlives the daemon, and hands its sockets over to the next one."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

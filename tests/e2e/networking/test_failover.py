@@ -1,7 +1,5 @@
 """Traffic avoids dead hosts and hosts that shut down, and does not depend on a node's daemon."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -6,8 +6,6 @@ again within five seconds, once the node is judged and an operation is complete.
 The default run plays one round. SHOAL_MINUTES=20 searches for that long, and SHOAL_SEED repeats a search.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import time

@@ -1,7 +1,5 @@
 """A node compares a new task's responses with those of an old task on another node, also if it runs no HTTP proxy."""
 
-from __future__ import annotations
-
 from api.types.labels import DEPLOYED_BY
 from lab import swarm
 from lab.lab import running

@@ -1,7 +1,5 @@
 """Published ports obey the host's firewall, exactly as a listening program does."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Ports of mode host: each task's own, on its node alone."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The HTTP proxy on a swarm of a manager and a worker, as docs/reference/http-proxy.md describes it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -1,7 +1,5 @@
 """An ingress network of the user's own in place of the swarm's, by the docker CLI of today."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Networks of a swarm of five hosts: names, VIPs, the routing mesh, and what faults must not do."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Services and tasks on swarm networks as the API shows them (v1.24 sections 3.9 and 3.10), field by field."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import quote

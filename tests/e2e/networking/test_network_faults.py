@@ -3,8 +3,6 @@
 how often.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sys

@@ -1,7 +1,5 @@
 """Containers that refer to a network by its ID, over time. `tests/differential/test_references.py` draws the rest."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -2,8 +2,6 @@
 (or `script/lab scenario NAME`) in full; SHOAL_ROUNDS says how often, and how many seconds of churn.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Networks over the real API of one host: every field, body key, filter and status of the document."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Networks of a swarm that each node makes for itself: services with addresses in the hosts' own network."""
 
-from __future__ import annotations
-
 import json
 
 from lab.lab import Lab

@@ -3,8 +3,6 @@
 One host has both engines, the other is the world outside.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """IPv6 between the hosts of a swarm, by the docker CLI of today."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Single partial failures, each with the operation that makes it harmful."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,8 +1,6 @@
 """The routing mesh with `shoal.mesh=proxy`: the strict application learns who its clients are, through every node, and
 neither daemons nor relays that die nor updates are felt by those who connect."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

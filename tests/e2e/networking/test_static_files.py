@@ -1,7 +1,5 @@
 """Chromium visits a Vite app while its version changes, with the HAProxy of Debian 12 and of Debian 13."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """WireGuard between nodes, with wireguard-go where the kernel has none. The tests share a swarm, and run in order."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

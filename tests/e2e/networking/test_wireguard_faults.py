@@ -1,7 +1,5 @@
 """WireGuard on hosts whose addresses, firewall or past are in its way."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

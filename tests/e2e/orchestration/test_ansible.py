@@ -1,7 +1,5 @@
 """Ansible's collection community.docker forms a swarm and manages it, from inside the lab's hosts."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

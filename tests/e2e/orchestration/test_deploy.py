@@ -1,7 +1,5 @@
 """`shoal deploy` and `shoal run` on two nodes."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

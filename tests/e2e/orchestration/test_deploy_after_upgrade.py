@@ -1,7 +1,5 @@
 """An earlier release deploys a corpus of services. After the upgrade, the unchanged file restarts and runs nothing."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

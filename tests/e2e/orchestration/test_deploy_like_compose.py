@@ -1,7 +1,5 @@
 """One project with `docker compose up` on one host, and with `shoal deploy` from another machine on three."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

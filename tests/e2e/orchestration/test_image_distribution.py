@@ -1,7 +1,5 @@
 """An image that was built on a manager runs on every node, without a registry."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Jobs, by the docker CLI of today."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,8 +1,6 @@
 """The commands and API calls with which Dokploy, CapRover and Coolify install, deploy, update, back up and prune, on
 three nodes. busybox stands in for their images; the programs themselves do not run here."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

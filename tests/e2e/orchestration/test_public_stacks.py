@@ -1,7 +1,5 @@
 """Eight compose files as people run them (tests/e2e/stacks), deployed together on a swarm of five."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 just that. `SHOAL_SEED=n` plays one again; CI plays 50 operations, `script/lab scenario random-users` ten thousand.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random
@@ -126,7 +124,7 @@ class Users:
         headers = {"Content-Type": "application/json"} if body else {}
         try:
             return ask(manager, method, f"/v1.24{path}", json.dumps(body) if body else None, headers)
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return None
 
     def insist(self, tried: Callable[[bool], bool], what: str) -> None:

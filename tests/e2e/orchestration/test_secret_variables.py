@@ -1,7 +1,5 @@
 """A task keeps its variables from secrets while its node has no manager."""
 
-from __future__ import annotations
-
 import json
 
 from lab import swarm as swarms

@@ -1,7 +1,5 @@
 """Secrets and configs of a stack, with the docker CLI of today, through crashes of the engines that have them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Each fault is a function that returns what the site shows afterwards. It runs on
 expected one. Only one of the two labs exists at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

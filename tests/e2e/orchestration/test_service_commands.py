@@ -1,7 +1,5 @@
 """`shoal plan`, `status` and `promote` with real stacks, and tasks that outlast a drain or their daemon."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

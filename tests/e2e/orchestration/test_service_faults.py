@@ -1,7 +1,5 @@
 """Services through faults, each a named scenario: exact counts after it, and nothing twice."""
 
-from __future__ import annotations
-
 import json
 import random
 import signal

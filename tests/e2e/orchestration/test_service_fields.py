@@ -1,7 +1,5 @@
 """Every field of a ServiceSpec (v1.24 section 3.9) has its effect on what runs; so have filters and logins."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Services whose images fail them, each a named scenario: what runs goes on, and the reason is told."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

@@ -1,7 +1,5 @@
 """What labels of services promise, while the leader is killed."""
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import Any

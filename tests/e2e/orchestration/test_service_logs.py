@@ -1,7 +1,5 @@
 """`docker service logs`, with the docker CLI of today: who said what, on whatever node, as it is said."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import time

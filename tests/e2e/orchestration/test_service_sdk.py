@@ -1,8 +1,6 @@
 """docker-py as its users use it for services, tasks and nodes: what it parses and what it raises judges our
 responses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import docker as sdk

@@ -1,7 +1,5 @@
 """The simulation of the whole system is faithful: a lab gives the same results for the same commands."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.conftest import RUN

@@ -1,7 +1,5 @@
 """Two containers of a single-replica service never write to its volume at the same time."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """The everyday commands, in a project's directory on a manager, for a stack whose data is on a worker."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

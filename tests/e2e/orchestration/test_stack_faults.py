@@ -1,7 +1,5 @@
 """What nodes that are lost or cut off meanwhile do to rollbacks and to new secrets."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab.lab import Lab

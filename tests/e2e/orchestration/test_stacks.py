@@ -1,7 +1,5 @@
 """`docker stack deploy` of compose files as people have them, with the docker CLI of today."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

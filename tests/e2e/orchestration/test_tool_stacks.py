@@ -3,8 +3,6 @@
 Their programs are stand-ins that use the engine as the real ones do: its socket, its volumes, `tasks.` names.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

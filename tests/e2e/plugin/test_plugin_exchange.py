@@ -1,7 +1,5 @@
 """Plugins between engines: what shoald pushes a real dockerd installs and runs, and the other way round."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 

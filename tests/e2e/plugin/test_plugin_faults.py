@@ -1,7 +1,5 @@
 """Plugins that die, and the engine killed (-9) around them: records and reality stay the same, and volumes work on."""
 
-from __future__ import annotations
-
 import http.client
 import os
 import random

@@ -1,7 +1,5 @@
 """Plugins over the real API (v1.24 section 3.6): from the registry to a container's volume, and every refusal."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Each earlier release stores data and makes its own backups. This release opens all of them."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """The volume of a service without tasks is not unused, also on a worker that has lost its manager."""
 
-from __future__ import annotations
-
 import json
 
 from lab import swarm

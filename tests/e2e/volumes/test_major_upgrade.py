@@ -3,8 +3,6 @@
 Both versions are the same image, whose entry point does what that of the official image does on an empty volume.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from functools import partial

@@ -1,8 +1,6 @@
 """Seeded sequences of what operators do. After each step the task has the last data written, unless a command chose
 otherwise, and the last snapshot of each volume still exists."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

@@ -1,7 +1,5 @@
 """A real PostgreSQL keeps its rows when `shoal deploy` renames its service, and through what follows."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A site is backed up, copied while it runs, destroyed with all its hosts, and restored on others."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A host loses power at each step of a move, a failover and a restore. Afterwards one copy is current and complete."""
 
-from __future__ import annotations
-
 import os
 import threading
 

@@ -1,7 +1,5 @@
 """Volumes, standby copies and repositories of release 0.2.0 in this release."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """Moves, standby copies and backups on a swarm, as an operator uses them."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

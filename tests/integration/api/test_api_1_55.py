@@ -1,7 +1,5 @@
 """What API 1.52 to 1.55 add, and that responses keep what they remove."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

@@ -3,8 +3,6 @@
 Never an error of the server's, a traceback (the daemon's log is looked at when it ends), or a file outside its folders.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -1,7 +1,5 @@
 """The user's own CA: revocation lists, reloading, and slips in a reader's subject."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

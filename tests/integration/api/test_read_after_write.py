@@ -1,7 +1,5 @@
 """A response is given when what it tells is true: who acts on it at once finds it so."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 

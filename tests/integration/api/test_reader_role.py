@@ -1,7 +1,5 @@
 """What docs/SECURITY.md says about readers, with a secret value planted wherever users put one."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

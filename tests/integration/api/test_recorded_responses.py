@@ -1,7 +1,5 @@
 """A client of API 1.24 sees what it saw before newer versions were served, but for what has been put right."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """`docker -H ssh://`: the CLI runs `docker system dial-stdio` on the engine's host, by a real sshd."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterator

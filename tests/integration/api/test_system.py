@@ -1,7 +1,5 @@
 """What clients of API 1.25 to 1.44 ask of the engine itself, and what older ones see of the same."""
 
-from __future__ import annotations
-
 import json
 import platform
 import time

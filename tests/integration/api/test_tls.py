@@ -1,7 +1,5 @@
 """The API over TLS, as `docker context` and remote clients use it."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

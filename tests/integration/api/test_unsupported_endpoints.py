@@ -1,7 +1,5 @@
 """What clients of today may ask for in vain says so, by name."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.shoald import Api

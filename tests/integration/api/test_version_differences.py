@@ -1,7 +1,5 @@
 """What API 1.45 and later versions add, change and take away, and what clients of older versions see of it."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds as clients of API 1.25 to 1.44 ask for them, and what older ones see of the same."""
 
-from __future__ import annotations
-
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor

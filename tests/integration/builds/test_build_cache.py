@@ -1,8 +1,6 @@
 """What a build takes for made before: its own steps of this host, and images that the user names. Nobody who brings an
 image decides what a later build is made of."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

@@ -1,7 +1,5 @@
 """`docker build` as people type it today: buildx, which brings the engine its context and watches the steps."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,8 +1,6 @@
 """What buildx gives to the builder: files, secrets, its ssh agent and logins, and what it takes back. The builder here
 asks for all of it and builds nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

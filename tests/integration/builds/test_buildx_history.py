@@ -1,7 +1,5 @@
 """`docker buildx history`, which came with later releases than the other tests use."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

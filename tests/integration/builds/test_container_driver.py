@@ -5,8 +5,6 @@ All that the driver asks of the engine is real: a privileged container with init
 exec as the pipe for gRPC, and a load of the result.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

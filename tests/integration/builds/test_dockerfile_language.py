@@ -1,7 +1,5 @@
 """The language of current Dockerfiles, by the classic way in: documents, mounts, flags of COPY and ADD."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Contexts from real Git servers on loopback, by each protocol. Plain HTTP is in tests/e2e."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The Dockerfiles are what is tested. Python, pip, Node, npm and gcc are real; go,
 stand-ins: scripts that do what the Dockerfiles ask of them (`toolchains.py`).
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """aiodocker at the version that it settles on by itself, used as its users would."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import tarfile

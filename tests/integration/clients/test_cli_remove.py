@@ -1,7 +1,5 @@
 """`docker run --rm` by the real CLI, many times: it leaves on the destroy event and must have its response by then."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

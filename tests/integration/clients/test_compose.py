@@ -1,7 +1,5 @@
 """`docker compose` 2, as people use it on one host, with the docker CLI of today."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """docker-py at the version that it settles on by itself, used as its users would."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 import threading

@@ -1,7 +1,5 @@
 """What users of docker-py ask for when they make a container, at the version that it settles on by itself."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

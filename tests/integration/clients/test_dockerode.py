@@ -1,7 +1,5 @@
 """dockerode, the SDK of programs in JavaScript. It names no version in its paths."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """cAdvisor and a log shipper in containers, with the mounts that their documentation for Docker names."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The newest docker CLI, Compose and buildx of conda-forge, at the API version that they negotiate."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

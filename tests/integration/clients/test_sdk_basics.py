@@ -1,7 +1,5 @@
 """docker-py and aiodocker, used as their users would: containers, exec, volumes, networks, events."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import io

@@ -1,7 +1,5 @@
 """testcontainers, as test suites in Python use it: wait until a service is there, talk to it, throw it away."""
 
-from __future__ import annotations
-
 import gc
 import urllib.request
 from collections.abc import Iterator

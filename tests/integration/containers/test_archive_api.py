@@ -1,7 +1,5 @@
 """Archives out of and into containers over HTTP, and a container that tries to lead them astray."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -1,7 +1,5 @@
 """Binds, volumes and tmpfs mounts that the engine attaches by descriptors, with each release of crun."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

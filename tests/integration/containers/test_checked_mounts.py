@@ -1,7 +1,5 @@
 """A daemon below a seccomp filter that refuses the new mount API: crun makes all mounts, and the engine checks them."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """Containers on the real engine, through a kill -9 of the daemon: they run on, nothing is lost, nothing is left."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What each field of "Create a container" does, seen from inside the container, on a real daemon."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

@@ -1,8 +1,6 @@
 """What "Create a container" takes at API 1.24 though later documents brought it, on a real daemon; and what becomes of
 fields that it does not take."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

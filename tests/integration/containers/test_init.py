@@ -1,7 +1,5 @@
 """HostConfig.Init: pid 1 is an init that reaps orphans and hands signals on; the command is its child."""
 
-from __future__ import annotations
-
 import time
 
 from tests.integration.shoald import Api

@@ -1,7 +1,5 @@
 """Looking at containers over HTTP: lists, logs, processes, changes, statistics, and changing limits while they run."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """The daemon's own log driver and options: what containers get that name none."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

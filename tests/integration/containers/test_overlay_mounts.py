@@ -1,7 +1,5 @@
 """Overlays of many layers, the kernel's new way and the one before: with the same files in them."""
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Roots of containers on the kernel's overlayfs: one mount over an upper directory, and nobody waits for its end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

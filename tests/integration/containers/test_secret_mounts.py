@@ -1,7 +1,5 @@
 """Files that containers are handed: laid out on a file system of their own, and taken away whatever lies there."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Attach (taken-over connections and websockets), exec, the verbs on running containers, and the events they leave."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

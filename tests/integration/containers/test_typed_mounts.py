@@ -1,7 +1,5 @@
 """What typed mounts do with the mounts below them, on the real kernel."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

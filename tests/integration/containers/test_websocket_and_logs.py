@@ -1,7 +1,5 @@
 """Attaching by websocket and reading logs, as clients after API 1.24 do."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

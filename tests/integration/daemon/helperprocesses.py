@@ -1,7 +1,5 @@
 """Uses the helper processes of containers and networks, for the tests of other installations and Pythons."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,8 +1,6 @@
 """A record that can't be read comes from its mirror copy. Without that, it costs its own object alone: the daemon
 starts, with all the others."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A real daemon keeps its build cache, its tasks' images and its containers' logs from filling the disk."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Settings of dockerd that reach every container: seen from inside one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`shoal doctor` on a real host: no false alarms, and what was broken on purpose is found."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Settings of the daemon that containers without a wish of their own get."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`shoal import-docker`: a compose project moves from a real dockerd to shoald and goes on there."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

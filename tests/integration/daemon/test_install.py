@@ -1,7 +1,5 @@
 """Shoal as a service: on a machine that systemd runs, from the installation to the removal."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

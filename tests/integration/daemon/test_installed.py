@@ -1,7 +1,5 @@
 """An installed wheel, with no checkout on its path, runs each kind of child process and finds each data file."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """`--metrics-addr`, as Prometheus reads it."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

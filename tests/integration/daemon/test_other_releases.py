@@ -1,7 +1,5 @@
 """A manager or a client that is too old gets one message with the way on. The release before this one works."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,7 +1,5 @@
 """Prometheus itself reads a daemon's metrics, and the dashboard asks for nothing that there is not."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -2,8 +2,6 @@
 
 The machine has no network: Debian packages come from .tools/compose, and the locked wheels are downloaded for it."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

@@ -4,8 +4,6 @@ conda-forge's builds lack functions that Debian's have, and load more modules fr
 can't do.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The README's installation, pasted on a new Debian, and a swarm that is joined by hand (docs/guides/installing.md)."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """What the daemon does on signals. SIGHUP: it reads its configuration again, says so in an event, and survives a file
 that is wrong."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

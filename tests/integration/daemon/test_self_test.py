@@ -1,7 +1,5 @@
 """`shoal doctor` runs a real container, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

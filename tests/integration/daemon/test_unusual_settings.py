@@ -1,7 +1,5 @@
 """A daemon with settings that few hosts have, and that Docker's own test suites use."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What `--validate` accepts starts, and what cannot start is refused by it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The web UI of one host, in a browser."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

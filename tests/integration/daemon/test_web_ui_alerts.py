@@ -1,7 +1,5 @@
 """The web UI during an incident: alerts, runs, who changed what, and long errors on small screens."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.browser import Browser, serve_web_ui

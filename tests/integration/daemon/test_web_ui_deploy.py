@@ -1,7 +1,5 @@
 """Compose files that are pasted into the web UI, in a browser."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

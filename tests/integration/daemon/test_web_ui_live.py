@@ -1,7 +1,5 @@
 """What a stack's page says is live, and the notes of the overview, in a browser."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.browser import Browser, serve_web_ui

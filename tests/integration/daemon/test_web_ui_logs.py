@@ -1,7 +1,5 @@
 """The log viewer and the terminal of the web UI, in a browser."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

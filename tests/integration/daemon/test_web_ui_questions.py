@@ -1,7 +1,5 @@
 """What the web UI asks before something stops, and what it shows afterwards, in a browser."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.browser import Browser, serve_web_ui

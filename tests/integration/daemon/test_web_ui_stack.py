@@ -1,7 +1,5 @@
 """The page of a stack that `shoal deploy` has deployed, in a browser."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

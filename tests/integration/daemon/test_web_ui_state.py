@@ -1,7 +1,5 @@
 """What the pages say of addresses, schedules and data, and when their manager gets no response from the leader."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """GET /system/df: sizes as they are, counted once, and quickly."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 

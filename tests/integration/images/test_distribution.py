@@ -1,7 +1,5 @@
 """GET /distribution/{name}/json, asked of a registry that lets in some."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterator

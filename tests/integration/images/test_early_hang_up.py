@@ -1,7 +1,5 @@
 """Clients that read only the status of a request with an archive, as docker-squash does."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

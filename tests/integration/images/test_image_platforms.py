@@ -1,7 +1,5 @@
 """What API 1.46 to 1.51 say of images, and what they ask of them."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

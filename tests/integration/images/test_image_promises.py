@@ -1,8 +1,6 @@
 """What is left of the promises about images and log-ins: server errors, log-ins with more than they need, cancelled
 pushes, identity tokens."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Images as people bring them, run as they are: owners of their directories, and as many layers as there may be."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 

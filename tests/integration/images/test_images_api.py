@@ -1,7 +1,5 @@
 """The image endpoints over a real socket: statuses, bodies and streams, and the docker CLI as an independent judge."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import io

@@ -1,7 +1,5 @@
 """GET /images/search over a real socket, against an index that answers the search API and a registry that does not."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

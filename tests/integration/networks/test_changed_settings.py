@@ -1,7 +1,5 @@
 """What the next start makes of changed settings, and of records from before a reboot."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Containers that are nodes of kind or k3d use their gateway's address as the name server, for themselves and for their
 pods."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.shoald import Api

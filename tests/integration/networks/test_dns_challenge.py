@@ -1,7 +1,5 @@
 """Certificates by DNS-01: the leader's loop and Debian's lego, against Pebble and its DNS server in a namespace."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Beside Debian 13's firewalld. It runs in the daemon's namespaces, with a D-Bus daemon and a root of its own."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Whether the host is a router for its neighbours, in a network namespace of the test's own (see test_networks.py)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

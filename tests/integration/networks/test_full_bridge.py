@@ -1,7 +1,5 @@
 """A Linux bridge has at most 1,023 ports. The kernel's own error for the next one is "Exchange full"."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

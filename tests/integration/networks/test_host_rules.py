@@ -2,8 +2,6 @@
 
 In a network namespace of the test's own (see test_networks.py)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """What curl, Chromium and gRPC clients see of the HTTP proxy, with the HAProxy of Debian 12 and of Debian 13."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import struct

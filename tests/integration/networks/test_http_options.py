@@ -1,7 +1,5 @@
 """The options of routes and the access log, from labels to what curl and Chromium see."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

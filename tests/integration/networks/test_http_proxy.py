@@ -1,7 +1,5 @@
 """The node's HTTP proxy with the HAProxy of Debian 12 and of Debian 13, in a network namespace of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

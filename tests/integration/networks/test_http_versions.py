@@ -1,7 +1,5 @@
 """While a service runs two versions, a static file that one lacks comes from the other. With both HAProxy versions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """IPv6 networks on the real kernel, in a network namespace of the test's own (see test_networks.py)."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The examples of the API document that speak IPv6, sent as they are written there."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.shoald import Api

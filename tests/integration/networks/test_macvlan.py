@@ -1,7 +1,5 @@
 """Macvlan networks on the real kernel: containers are on their parent's wire, without a bridge and without rules."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Iterator

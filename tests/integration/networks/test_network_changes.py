@@ -1,7 +1,5 @@
 """What containers are called and where they are, while that changes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

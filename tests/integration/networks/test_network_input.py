@@ -1,7 +1,5 @@
 """What clients write into the fields of networks stays a value: refused with the field's name, or said as it is."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import Any
 

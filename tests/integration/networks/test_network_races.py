@@ -1,7 +1,5 @@
 """What is done to one container's networks at the same moment is done in turn, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

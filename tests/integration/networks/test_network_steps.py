@@ -1,8 +1,6 @@
 """Each step by which a container joins networks fails once, before its work or after: nothing is left, and the next try
 succeeds."""
 
-from __future__ import annotations
-
 import copy
 import subprocess
 from collections.abc import Awaitable, Callable, Iterator

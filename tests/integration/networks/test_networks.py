@@ -3,8 +3,6 @@
 Each test body runs with its event loop in a thread that has its own namespace; threads it starts inherit it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

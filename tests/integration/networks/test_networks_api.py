@@ -1,7 +1,5 @@
 """The /networks and /volumes endpoints over HTTP, on the real controller in a network namespace of the test's own."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Overlays on a real kernel, in a network namespace of the test's own."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The mesh's relay as the process it is, on loopback: what it passes on, whom it tries, and who takes it over."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

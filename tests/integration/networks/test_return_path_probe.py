@@ -1,7 +1,5 @@
 """The upgrade's probe of the return path, in a network namespace of the test's own."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

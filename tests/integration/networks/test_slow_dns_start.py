@@ -1,7 +1,5 @@
 """On a busy host the DNS process needs seconds to start. The first container waits for it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

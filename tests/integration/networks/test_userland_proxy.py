@@ -1,7 +1,5 @@
 """Connections and datagrams from IPv6 addresses of the host to containers without such an address."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

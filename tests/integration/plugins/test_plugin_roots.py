@@ -1,7 +1,5 @@
 """A plugin's mounts on the real kernel: seen by the host, gone when it is disabled, and never walked through."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

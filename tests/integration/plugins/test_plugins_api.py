@@ -1,7 +1,5 @@
 """Plugins as clients of API 1.25 to 1.44 use them, the docker CLI of today among them, and what 1.24 sees of them."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

@@ -4,8 +4,6 @@ Version 1.0.0 of whatever lies in the directory: NAME.py for pip at /simple, NAM
 same is given only to those who log in.
 """
 
-from __future__ import annotations
-
 import base64
 import http.server
 import io

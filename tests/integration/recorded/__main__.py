@@ -1,7 +1,5 @@
 """`python -m tests.integration.recorded`: ask the daemon of commit RELEASED again, and keep what it answers."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A response as lines of text, one for each value, without what changes from run to run."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Where answers differ from the recorded ones. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Asks an engine of API 1.24, and keeps what it answers."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from typing import Any

@@ -1,7 +1,5 @@
 """The recorded answers as files: a title for each request, below it a line for each value."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

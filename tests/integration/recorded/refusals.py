@@ -1,7 +1,5 @@
 """Wishes that make no sense, or only half of it: what a client of API 1.24 is told of them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.integration.recorded.play import Play

@@ -1,7 +1,5 @@
 """The fixed list of requests, by noun. Each begins on an engine that has busybox and what it made itself."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

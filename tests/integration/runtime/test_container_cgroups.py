@@ -1,7 +1,5 @@
 """What the daemon reads from a container's cgroup. tests/hosts repeats it with cgroup v2."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.shoald import Api

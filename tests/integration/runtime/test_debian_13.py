@@ -2,8 +2,6 @@
 
 The next crun words its failures again and starts otherwise; tests/unit/runtime/test_errors.py has the words."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -2,8 +2,6 @@
 
 The cgroups of version 2 of a machine that mounts version 1 beside them are just so."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

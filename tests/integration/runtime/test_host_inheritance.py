@@ -1,7 +1,5 @@
 """What containers must not get from the daemon and its host."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """The engine with the crun of Debian's unstable release, which keeps directories of its own in its state root."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

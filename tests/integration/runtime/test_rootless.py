@@ -1,7 +1,5 @@
 """An engine whose root is an ordinary user of the host (docs/adr/0010): in a user namespace, with its own cgroup."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The runtime on a real kernel: crun, zygote and monitors, with nothing left behind."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """What makes a start quick is really so on this kernel, and harmless where it can't be."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

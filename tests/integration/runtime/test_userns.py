@@ -1,7 +1,5 @@
 """Containers in a user namespace (`userns-remap`): everything that reads or writes their files from outside."""
 
-from __future__ import annotations
-
 import io
 import subprocess
 import tarfile

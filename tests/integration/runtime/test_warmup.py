@@ -1,7 +1,5 @@
 """The zygote's warm-up runs a monitor to its end, and leaves nothing that monitors would inherit."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Whatever goes wrong ends in this test's own folder: a marker that is read, or a 
 container should reach.
 """
 
-from __future__ import annotations
-
 import lzma
 import re
 import subprocess

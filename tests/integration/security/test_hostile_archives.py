@@ -3,8 +3,6 @@
 Each is refused or confined: never a server error, and never a trace outside of the directory it was for.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """What reads bytes of strangers runs in unprivileged processes, and is back when such a process was killed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -41,7 +39,7 @@ def api() -> Iterator[Api]:
 def descendants(pid: int) -> list[int]:
     try:
         children = [int(child_pid) for child_pid in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []  # has ended meanwhile
     return [*children, *(deeper for child in children for deeper in descendants(child))]
 

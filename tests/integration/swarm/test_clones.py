@@ -4,8 +4,6 @@ Each seed draws a project and edits of its layout. The users follow whatever a r
 from the containers. `tests/unit/cli/deploy/test_layouts.py` tries many more layouts without a daemon.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

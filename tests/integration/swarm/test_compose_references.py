@@ -1,7 +1,5 @@
 """Compose tells the secrets that only a label names, for any file that it accepts."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Without a terminal, a step that takes something away is refused, unless `--yes` or a later commit confirms it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """`shoal deploy` and `shoal run` with the real Compose and buildx, on a swarm of one node."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

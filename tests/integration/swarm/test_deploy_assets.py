@@ -1,7 +1,5 @@
 """`shoal.assets`, from the Compose file to a task's files, on a swarm of one node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

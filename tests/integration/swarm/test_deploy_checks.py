@@ -1,7 +1,5 @@
 """What a deployment looks at on a real host: the ports of its tasks and of other programs, and Compose's variables."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.swarm.test_deploy import SLEEPER, api, project

@@ -1,7 +1,5 @@
 """`shoal deploy`, `rollback`, `run` and `volume backup` keep a service's data, across releases."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

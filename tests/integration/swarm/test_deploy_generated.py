@@ -1,7 +1,5 @@
 """Generated Compose files: containers see what they see under Compose. `SHOAL_TEST_SEED` draws other files."""
 
-from __future__ import annotations
-
 import json
 import random
 

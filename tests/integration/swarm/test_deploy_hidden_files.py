@@ -1,7 +1,5 @@
 """A build whose changed files an anonymous volume would hide needs confirmation."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

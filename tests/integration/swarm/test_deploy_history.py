@@ -1,7 +1,5 @@
 """The lock, the history and rollbacks of `shoal deploy`, on a swarm of one node."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -1,7 +1,5 @@
 """What a deployment takes from the project without being told: an override file, and variables that are not set."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

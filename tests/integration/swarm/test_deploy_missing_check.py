@@ -1,7 +1,5 @@
 """A health check that cannot run fails a deployment, with the errors that the real runtime and shell give."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Other people's Compose files deploy from another machine, and the commands that a refusal prints work."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 

@@ -1,7 +1,5 @@
 """`--prune` keeps a login service for as long as old tasks are served behind it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.swarm.test_deploy import SERVER, api, project

@@ -1,7 +1,5 @@
 """How much of a registry's limit `shoal deploy` spends, and what it does at the limit."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

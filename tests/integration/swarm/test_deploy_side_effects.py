@@ -1,7 +1,5 @@
 """What other commands do to a stack of `shoal deploy`, with the docker CLI of today and that of Debian 12."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

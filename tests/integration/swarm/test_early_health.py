@@ -1,7 +1,5 @@
 """A task runs long before its first regular health check, unless it sets up new data."""
 
-from __future__ import annotations
-
 import pytest
 
 from base.clock import NS

@@ -1,7 +1,5 @@
 """A stack's certificate with the grant exec, on the managers' port of a swarm of one node."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The tasks of a rehearsal reach nothing outside the swarm, until they are deployed there or the copy takes over."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Which logins a registry sees when a service returns to an earlier image."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

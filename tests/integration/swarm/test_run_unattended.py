@@ -1,7 +1,5 @@
 """`shoal run` with `--detach`, and when its connection or its terminal goes."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import signal

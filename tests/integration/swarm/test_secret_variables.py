@@ -1,7 +1,5 @@
 """Secrets as environment variables: a task has the value, and nothing else does."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Secrets and configs by the API, and in the containers of services: where they are, and where they never are."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -1,7 +1,5 @@
 """Where the published ports of services answer: on all addresses of a host, IPv6 included, or on chosen ones."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

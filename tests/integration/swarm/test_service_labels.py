@@ -1,7 +1,5 @@
 """Labels of services that do what Docker's own fields can't, on a swarm of one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

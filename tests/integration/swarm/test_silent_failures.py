@@ -1,7 +1,5 @@
 """What would otherwise fail in silence on a node is a problem on the managers, and a finding of the doctor."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

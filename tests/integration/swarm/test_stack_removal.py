@@ -1,7 +1,5 @@
 """`docker stack rm --detach=false` returns when the containers are gone."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Two hosts that reach each other by IPv6 alone are one swarm, with overlays between them."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

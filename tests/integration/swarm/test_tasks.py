@@ -1,7 +1,5 @@
 """Tasks on the real engine, through a kill -9 of the daemon: adopted, not restarted, and gone without a trace."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

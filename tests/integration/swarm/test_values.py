@@ -1,7 +1,5 @@
 """`shoal env` with real clones and Compose, on a swarm of one node. Results are read from the containers."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """What a value of a stack's certificate may choose when another client reads the project with real Compose."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """The search for changes of data and the checks of ports, with a real daemon and real files."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.shoald import running

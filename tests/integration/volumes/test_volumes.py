@@ -1,7 +1,5 @@
 """Volumes whose options ask for a mount, on a real kernel."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

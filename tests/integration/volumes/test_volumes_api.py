@@ -1,7 +1,5 @@
 """Volumes as clients of API 1.25 to 1.44 use them, and what older ones see of the same."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The long search: `python -m tests.simulation.services --minutes 20`. Prints the operations of the first failure."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import logging

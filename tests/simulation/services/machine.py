@@ -1,7 +1,5 @@
 """What users and faults do to the swarm, in any order and at any moment."""
 
-from __future__ import annotations
-
 import itertools
 import sys
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Short commands on a `World`, for tests of one situation each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Services of any mode with any combination of labels that the control API accepts. A new label gets its line here."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 from msgspec.structs import replace
 

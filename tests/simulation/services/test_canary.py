@@ -1,7 +1,5 @@
 """A canary beside ordinary commands and faults."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

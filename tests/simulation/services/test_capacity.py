@@ -1,7 +1,5 @@
 """What the managers cannot hold is refused, and no step of a loop grows with what is asked of it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import closing

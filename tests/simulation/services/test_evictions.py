@@ -1,7 +1,5 @@
 """Tasks that leave their node without a gap, and tasks that outlast the absence of their node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A failover of an exclusive service waits for the lease of the lost node."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from tests.simulation.services.scenarios import spec_of

@@ -1,7 +1,5 @@
 """The work of the orchestrator and the scheduler for one task does not depend on the number of other tasks."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import closing

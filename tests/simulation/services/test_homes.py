@@ -1,7 +1,5 @@
 """Slots that return to their volumes, and tasks without a node that follow their service."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import OutOfSequence

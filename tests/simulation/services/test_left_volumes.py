@@ -1,7 +1,5 @@
 """A service without a volume label may start anywhere. It is a fault for as long as another node has its data."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Data has one place, whatever its service is called, and a new replica gets no other replica's volume."""
 
-from __future__ import annotations
-
 import re
 from types import SimpleNamespace
 

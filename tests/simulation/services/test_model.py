@@ -1,7 +1,5 @@
 """Random operations on services with any labels. `python -m tests.simulation.services` is the long run."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.services.__main__ import search

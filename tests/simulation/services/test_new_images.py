@@ -1,7 +1,5 @@
 """A task with data is stopped only once its node has the successor's image."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Scheduled runs beside ordinary commands."""
 
-from __future__ import annotations
-
 import zoneinfo
 
 import pytest

@@ -1,7 +1,5 @@
 """Plain commands may give data a second writer. That is a fault, and `shoal.exclusive` prevents it."""
 
-from __future__ import annotations
-
 import random
 import re
 

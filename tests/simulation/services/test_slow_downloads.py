@@ -1,7 +1,5 @@
 """A task of `shoal deploy` without data waits for its successor's image, also while nodes are drained or lost."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

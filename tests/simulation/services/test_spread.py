@@ -1,7 +1,5 @@
 """Updates leave replicas spread as evenly as a new service would be."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

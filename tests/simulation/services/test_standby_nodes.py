@@ -1,7 +1,5 @@
 """A standby copy leaves a node that would refuse the failover, but stays fresh if no other node can take it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A later run of a migration holds back only the specs that have not started yet."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A task runs on the volume that has its data, or waits. With simulated nodes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

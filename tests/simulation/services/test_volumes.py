@@ -1,7 +1,5 @@
 """The leader's side of moves, standby copies, backups and fencing, with simulated nodes."""
 
-from __future__ import annotations
-
 import os
 import random
 from contextlib import suppress

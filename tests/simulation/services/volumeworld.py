@@ -3,8 +3,6 @@
 A volume is the list of what was written to it. Each commit and each start of a container is checked against the disks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import Counter

@@ -3,8 +3,6 @@
 The loops run as in a manager, woken by their own watches and timers, so a missing wake-up shows as a stuck service.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

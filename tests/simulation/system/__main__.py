@@ -1,7 +1,5 @@
 """Search for sequences that violate a guarantee, or replay one."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os

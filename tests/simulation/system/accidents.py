@@ -1,7 +1,5 @@
 """What happens to a command while it runs: a lost request or response, a second client, an election, its own death."""
 
-from __future__ import annotations
-
 KINDS = ("lose request", "lose response", "kill client", "second client", "lose request and scale", "kill leader")
 READS = ("/plan", "/progress", "/data-changes")
 """These are sent with POST, but change nothing."""

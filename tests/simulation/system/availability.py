@@ -1,7 +1,5 @@
 """The checker for the time in which a fault lasts: every service that can run without the broken part serves."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.simulation.system import behaviors

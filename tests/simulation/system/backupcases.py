@@ -1,7 +1,5 @@
 """Backups without a label. `python -m tests.simulation.system.backupcases CASE` plays one case."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import re

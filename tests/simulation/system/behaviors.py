@@ -14,8 +14,6 @@ NEEDS names a service without which the program exits. STARTS is one of:
 - `without its check`: the image lacks the check's program
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Changes while a canary waits. Its failure must take back only its own version."""
 
-from __future__ import annotations
-
 from tests.simulation.system.project import SITE
 from tests.simulation.system.steps import step
 

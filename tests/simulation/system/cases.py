@@ -1,7 +1,5 @@
 """Plays a fixed case in place of random steps."""
 
-from __future__ import annotations
-
 from tests.simulation.system import search
 from tests.simulation.system.steps import STEPS
 

@@ -1,7 +1,5 @@
 """The user's laptop: `shoal` runs in a thread, and reaches a manager through the simulated network."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import io

@@ -1,7 +1,5 @@
 """`docker compose config`, with as much interpolation as the simulated projects need."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

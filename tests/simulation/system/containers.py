@@ -6,8 +6,6 @@ LISTENS makes a server open its port `late`, or only on `loopback`. `behaviors.p
 fail their health check, or need another service.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import time

@@ -1,7 +1,5 @@
 """After the last step the faults end, and everything must recover without the user's help."""
 
-from __future__ import annotations
-
 import asyncio
 import fnmatch
 import re

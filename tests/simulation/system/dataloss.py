@@ -1,8 +1,6 @@
 """Deletes rows of a database, as a fault of the product might. `python -m tests.simulation.system.dataloss CASE`
 plays one case, in a process of its own, and prints the violations that the checkers have found."""
 
-from __future__ import annotations
-
 import sys
 
 from tests.simulation.system.cases import play_case

@@ -4,8 +4,6 @@
 plan's verdict must be that of the pure model, and the checkers watch the rows and the writers.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from dataclasses import replace

@@ -1,8 +1,6 @@
 """Steps that change or share data, and the checker for the opposite error: a harmless step is refused, waits, or
 raises a fault."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Backups without a label, beside renames, moves and removals."""
 
-from __future__ import annotations
-
 import time
 
 from tests.simulation.system import kernel

@@ -1,8 +1,6 @@
 """Fixed cases for the time in which something is broken. `python -m tests.simulation.system.degraded CASE` plays one,
 in a process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -4,8 +4,6 @@
 that the checkers have found.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 

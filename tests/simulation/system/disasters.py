@@ -1,7 +1,5 @@
 """The site's backup, the loss of all hosts, and the checker of "recoverable". Later steps use the restored swarm."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -4,8 +4,6 @@ Nothing is written back in the background, so a missing flush shows however late
 directories are durable at once, as if the file system's journal had just been committed.
 """
 
-from __future__ import annotations
-
 import os
 
 SQLITE_FILES = (".db", ".db-wal", ".db-shm")

@@ -1,7 +1,5 @@
 """What the docker CLI sends for its commands, with its changes to a spec that it has read."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -1,8 +1,6 @@
 """A worker that is switched off during or after its drain. `python -m tests.simulation.system.drains CASE` plays one
 case, in a process of its own."""
 
-from __future__ import annotations
-
 import sys
 
 from tests.simulation.system.cases import play_case

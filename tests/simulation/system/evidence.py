@@ -1,8 +1,6 @@
 """Fixed cases for the rule that success needs evidence. `python -m tests.simulation.system.evidence CASE` plays one, in
 a process of its own."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Steps in which missing or misleading evidence could pass for a success."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from dataclasses import replace

@@ -1,8 +1,6 @@
 """What goes wrong. A fault lasts until the step `repair`, or until the end of the run. `lastingfaults.py` has
 those that no step repairs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -4,8 +4,6 @@
 The server ends when stdin does, so it does not outlive a client that was killed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import runpy

@@ -1,8 +1,6 @@
 """Fixed cases for a new version that gets no traffic until it responds as the old one does, and for the image that
 comes before a stop. `python -m tests.simulation.system.heldtasks CASE` plays one, in a process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from dataclasses import replace

@@ -1,8 +1,6 @@
 """Fixed cases in which the user takes an alert literally. `python -m tests.simulation.system.hints CASE` plays
 one, in a process of its own."""
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import replace

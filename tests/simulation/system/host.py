@@ -1,7 +1,5 @@
 """A host and its daemon. Records, images, volumes and all of the swarm are the product's; the rest is simulated."""
 
-from __future__ import annotations
-
 import errno
 import importlib.util
 import inspect

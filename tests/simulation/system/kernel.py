@@ -3,8 +3,6 @@
 Nothing is undone: each simulation has a process of its own (`search.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

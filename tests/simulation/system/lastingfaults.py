@@ -4,8 +4,6 @@ The site gets the shape of a production file first: it depends on a cache that i
 a recovery after a crash.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

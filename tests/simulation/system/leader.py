@@ -1,7 +1,5 @@
 """The parts of the daemon for verdicts: the leader's program, and the search for changes of data."""
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 from pathlib import Path

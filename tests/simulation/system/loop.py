@@ -4,8 +4,6 @@ Each callback belongs to the process that has scheduled it. A killed process tak
 blocks do not run, as after SIGKILL or a power loss.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -1,8 +1,6 @@
 """Fixed cases in which a replicated service loses hosts for good, or reuses them.
 `python -m tests.simulation.system.lostmembers CASE` plays one, in a process of its own."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from dataclasses import replace

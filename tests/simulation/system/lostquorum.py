@@ -1,8 +1,6 @@
 """Fixed cases for crashes while the managers have no quorum.
 `python -m tests.simulation.system.lostquorum CASE` plays one, in a process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from dataclasses import replace

@@ -4,8 +4,6 @@ The program does not vote, and so does not protect itself: a member serves whate
 member that has more.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Random sequences for a replicated service. Any command may be refused; `membercluster.py` checks what happens."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re

@@ -1,7 +1,5 @@
 """Services and steps for the cases of `shoal.volumes=replicated`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Connections between processes. Like TCP, a connection loses nothing: it delays messages, or it breaks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 

@@ -1,7 +1,5 @@
 """A node's networks: it keeps what the managers send, and touches no kernel."""
 
-from __future__ import annotations
-
 import base64
 from collections import Counter
 

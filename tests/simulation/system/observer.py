@@ -3,8 +3,6 @@
 docs/reference/guarantees.md has the guarantees. Those about a command's result are in `user.py`.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 from dataclasses import dataclass, field

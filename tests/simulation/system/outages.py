@@ -1,7 +1,5 @@
 """An outside monitor. It decides what is down or degraded, and looks at what receivers got."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from dataclasses import dataclass

@@ -1,8 +1,6 @@
 """Fixed cases in which some members of a replicated service have older data than others.
 `python -m tests.simulation.system.outdatedmembers CASE` plays one, in a process of its own."""
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import replace

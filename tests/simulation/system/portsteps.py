@@ -1,7 +1,5 @@
 """Steps with a version of the site that does not accept the proxy's connections, or only after a while."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,8 +1,6 @@
 """A host loses power while it receives a database's volume, or just after.
 `python -m tests.simulation.system.powerloss CASE` plays one case, in a process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The processes come from `forkserver.py`, because importing the product takes about two seconds.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

@@ -1,7 +1,5 @@
 """The outside programs that copy volumes: rsync, the checksum helper, du, sync and restic."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

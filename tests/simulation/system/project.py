@@ -1,7 +1,5 @@
 """The user's Compose project. Its files also work on a lab, with the same behavior as in `containers.py`."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from dataclasses import dataclass, replace

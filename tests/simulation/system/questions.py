@@ -3,8 +3,6 @@
 `python -m tests.simulation.system.questions CASE` plays one case, in a process of its own.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import replace

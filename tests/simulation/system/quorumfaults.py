@@ -1,7 +1,5 @@
 """The loss of the quorum as a fault that no step repairs."""
 
-from __future__ import annotations
-
 from tests.simulation.system import behaviors
 from tests.simulation.system.availability import GUARANTEE
 from tests.simulation.system.datasteps import is_sound

@@ -1,7 +1,5 @@
 """Two receivers of alerts outside the swarm: a webhook, and a chat with a size limit."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,8 +1,6 @@
 """Services that are renamed with `shoal deploy --prune`. `python -m tests.simulation.system.renames CASE` plays one
 case, in a process of its own, and prints the violations that the checkers have found."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from dataclasses import replace

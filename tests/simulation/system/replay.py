@@ -1,7 +1,5 @@
 """Repeat simulated sequences on a real lab, and compare exit statuses and running containers. Needs root."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,8 +1,6 @@
 """Fixed cases for `shoal.volumes=replicated`. `python -m tests.simulation.system.replication CASE` plays one, in a
 process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,8 +1,6 @@
 """What a restore brings back, and hosts that return after it. `python -m tests.simulation.system.restores CASE` plays
 one case, in a process of its own. A number as the case draws the services' labels."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import random

@@ -1,8 +1,6 @@
 """Returns to earlier versions and data, and restarts. `python -m tests.simulation.system.rollbacks CASE` plays one
 case, in a process of its own, and exits with 1 if other containers run than a user expects."""
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import replace

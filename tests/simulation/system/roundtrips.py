@@ -1,8 +1,6 @@
 """Counts the round trips of unchanged deployments. `python -m tests.simulation.system.roundtrips` exits with 1 if they
 grow with the number of services."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """gRPC and the peer channel on the simulated network. Callers show their real certificates, without encryption."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from contextlib import aclosing, closing, suppress

@@ -1,8 +1,6 @@
 """What rollbacks keep: protections, backup schedules, and the host names of other stacks.
 `python -m tests.simulation.system.safeguards CASE` plays one case."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -1,7 +1,5 @@
 """One run: a seed gives a sequence of steps, and the steps give a result."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -1,7 +1,5 @@
 """Runs scenarios, each in a process of its own, and shortens those that fail."""
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os

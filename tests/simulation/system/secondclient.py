@@ -1,8 +1,6 @@
 """A second client adds a label while a command runs. `python -m tests.simulation.system.secondclient CASE` plays one
 case, in a process of its own, and exits with 1 if the command has removed the label or has not reported it."""
 
-from __future__ import annotations
-
 import sys
 
 from tests.simulation.system.cases import play_case

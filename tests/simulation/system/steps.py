@@ -1,7 +1,5 @@
 """What the user does. Each step makes its choices with a random generator of its own, so others can be left out."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Stopped services. `python -m tests.simulation.system.stopcases CASE` plays one case."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import re

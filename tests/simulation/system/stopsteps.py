@@ -1,7 +1,5 @@
 """`shoal stop` and `shoal start`, with other commands and faults between them."""
 
-from __future__ import annotations
-
 from tests.simulation.system import faults, steps
 from tests.simulation.system.project import STACK
 from tests.simulation.system.steps import step

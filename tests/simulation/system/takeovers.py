@@ -1,8 +1,6 @@
 """Fixed cases for a deployment whose client has gone. `python -m tests.simulation.system.takeovers CASE` plays one, in
 a process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from dataclasses import replace

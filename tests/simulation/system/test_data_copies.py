@@ -1,7 +1,5 @@
 """Every command asks the record about data: failovers, restores and scaling, and drawn pairs of files."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import datacopies, datapairs

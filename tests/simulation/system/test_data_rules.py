@@ -1,7 +1,5 @@
 """The four rules about data hold, and harmless steps pass."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import datacases

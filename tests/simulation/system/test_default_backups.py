@@ -1,7 +1,5 @@
 """One `shoal site set` backs up the whole site."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import backupcases, defaultbackups

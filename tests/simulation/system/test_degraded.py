@@ -1,7 +1,5 @@
 """While a host or a service stays broken, the rest of a site serves, restarts and deploys."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import availability, degraded

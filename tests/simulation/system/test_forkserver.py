@@ -1,7 +1,5 @@
 """The fork server reports each run's own result, and ends with its client."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

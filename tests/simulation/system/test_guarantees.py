@@ -1,7 +1,5 @@
 """The guarantees hold in fixed random sequences, and the checkers find what an earlier release got wrong."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Visitors get no response from a new version that responds worse than the old one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import heldtasks

@@ -1,7 +1,5 @@
 """The hints of alerts work as they are written, and their times are true."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import hints

@@ -1,7 +1,5 @@
 """A node that has no manager restarts crashed containers in place."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import lostquorum

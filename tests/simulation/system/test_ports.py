@@ -1,7 +1,5 @@
 """A deployment succeeds only with tasks that accept the proxy's connections."""
 
-from __future__ import annotations
-
 from tests.simulation.system.processes import simulate
 
 

@@ -1,7 +1,5 @@
 """A copy of a volume is on disk before anything depends on it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import powerloss

@@ -1,7 +1,5 @@
 """Commands that delete or replace data ask a person, leave scripts alone, and name the way back."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import questions

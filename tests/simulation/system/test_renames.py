@@ -1,7 +1,5 @@
 """A renamed service serves until its successor is healthy, and an outage that a rename causes is reported."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import renames

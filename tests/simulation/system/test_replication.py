@@ -1,7 +1,5 @@
 """A service whose replicas are copies of each other keeps its majority, and is backed up and restored as one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import lostmembers, outdatedmembers, replication

@@ -1,7 +1,5 @@
 """The site says beforehand what a restore would not bring back, and only one swarm is the site."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import restores

@@ -1,7 +1,5 @@
 """A rollback or a restart runs only what the user expects."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import rollbacks

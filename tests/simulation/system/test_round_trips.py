@@ -1,7 +1,5 @@
 """A distant client waits for each round trip, so their number must not grow with the stack."""
 
-from __future__ import annotations
-
 from tests.simulation.system import roundtrips
 from tests.simulation.system.processes import play
 

@@ -1,7 +1,5 @@
 """No rollback opens a route, ends backups or takes a host name in silence."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import safeguards

@@ -1,7 +1,5 @@
 """A deployment, its restore and a rollback keep what a second client has changed since their plan."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import secondclient

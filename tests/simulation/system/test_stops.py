@@ -1,7 +1,5 @@
 """`shoal stop` pauses services, and only `shoal start` resumes them."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import scenario, stopcases

@@ -1,7 +1,5 @@
 """The leader gives the verdict of a deployment whose client has gone, and leaves a healthy one in place."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import takeovers

@@ -1,7 +1,5 @@
 """The output of the daily commands is that of the files in tests/transcripts/commands."""
 
-from __future__ import annotations
-
 from tests.simulation.system import transcripts
 from tests.simulation.system.processes import play
 

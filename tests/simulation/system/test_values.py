@@ -1,7 +1,5 @@
 """No container gets a local value, or one that the swarm does not keep."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import values

@@ -1,7 +1,5 @@
 """A deployment that breaks the site fails and is undone, and one that only looks like it passes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.system import evidence, verdicts

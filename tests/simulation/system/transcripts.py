@@ -1,8 +1,6 @@
 """What a user sees in the daily commands. `python -m tests.simulation.system.transcripts` compares that with the files
 in tests/transcripts/commands. `SHOAL_REWRITE=1` records them again: read the difference before you commit it."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import re

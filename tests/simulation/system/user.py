@@ -1,7 +1,5 @@
 """The user's commands, with the checkers of their results: success is true, no side effects, old until new, spread."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import Counter

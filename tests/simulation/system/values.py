@@ -1,7 +1,5 @@
 """Fixed cases with stored values. `valuesteps.py` has their checker."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -3,8 +3,6 @@
 The checker "values stay" looks at the containers: none has a local value, or one that the swarm cannot give back.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 from dataclasses import replace

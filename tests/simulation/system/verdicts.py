@@ -1,8 +1,6 @@
 """Fixed cases for the verdict of a deployment. `python -m tests.simulation.system.verdicts CASE` plays one, in a
 process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -1,7 +1,5 @@
 """Steps with a version of the site that starts well, and then fails its visitors."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.simulation.system import visitors

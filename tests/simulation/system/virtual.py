@@ -3,8 +3,6 @@
 The whole system uses this, and so do the unit tests with the marker `virtual_time`.
 """
 
-from __future__ import annotations
-
 import time
 from functools import partial
 from types import SimpleNamespace

@@ -5,8 +5,6 @@ A program responds with 502 while the service that CALLS names has no serving ta
 changes its data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

@@ -1,7 +1,5 @@
 """A swarm, its user, and the services outside it. Everything that the user does is written to the transcript."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

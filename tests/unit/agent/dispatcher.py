@@ -1,7 +1,5 @@
 """A dispatcher that a test scripts, behind the real RPC plumbing: gRPC with mutual TLS, sessions, sequence numbers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The agent against a scripted dispatcher over real gRPC with mutual TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import shutil

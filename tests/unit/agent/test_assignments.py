@@ -1,7 +1,5 @@
 """Combined assignment messages lead to the state that the single messages lead to."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """How two clocks stand to each other, by one question and its response."""
 
-from __future__ import annotations
-
 from base.clock import NS
 from worker.agent.clockskew import ClockSeen, compare_clocks
 

@@ -1,7 +1,5 @@
 """What a host uses, from the kernel's texts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Which containers a node restarts in place while no manager acknowledges its reports."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """A node corrects managers whose task states differ from its own, for example after `shoal restore`."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The reporter: latest status of each task, batches, retried until acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

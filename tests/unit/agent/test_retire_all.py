@@ -1,7 +1,5 @@
 """A node that is removed from the swarm removes each of its tasks once."""
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """A node never runs a task beside the stopping task that it replaces."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """The use of single tasks, from the counters of their containers."""
 
-from __future__ import annotations
-
 from api.types.usage import CounterSample, TaskUsage
 from base.clock import NS
 from tests.unit.manager.make import Clock

@@ -1,7 +1,5 @@
 """Nothing reaches readers, or bypasses the audit log, because nobody has thought about it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Which entries requests make, and whose name they bear."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A plugin decides over each request: by real sockets, with Docker's protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import io

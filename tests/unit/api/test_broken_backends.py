@@ -1,7 +1,5 @@
 """When a part of the engine is broken, the endpoints of networks, volumes and the system answer 500 with the reason."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

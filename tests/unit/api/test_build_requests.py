@@ -1,7 +1,5 @@
 """One query of a build, as the classic builder and as BuildKit read it."""
 
-from __future__ import annotations
-
 from urllib.parse import urlencode
 
 import pytest

@@ -1,7 +1,5 @@
 """A request whose head and body come in pieces is understood, whenever the pieces come."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The verdict of a deployment, as a table of what its services and its address do over time."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import cycle

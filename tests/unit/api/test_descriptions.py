@@ -1,7 +1,5 @@
 """What readers and alert receivers get of an error text."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Events as older clients know them."""
 
-from __future__ import annotations
-
 from api.types.event import EventActor, EventMessage
 
 

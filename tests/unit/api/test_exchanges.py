@@ -1,7 +1,5 @@
 """Calls that share streams: as many at once as one likes, and none suffers from another's end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """A request means the same in each framing: to its handler, and to all that judge it."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import logging

@@ -1,7 +1,5 @@
 """What helps a task is told beside the reason that it gives."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

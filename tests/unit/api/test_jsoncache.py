@@ -1,7 +1,5 @@
 """The JSON of lists, written once for each state of an item."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.server import jsoncache

@@ -1,7 +1,5 @@
 """A label's name stands once in the source, so that a search for the constant finds each rule that depends on it."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 

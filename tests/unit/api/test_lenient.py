@@ -1,7 +1,5 @@
 """What clients send and mean."""
 
-from __future__ import annotations
-
 from typing import Annotated, ClassVar
 
 import msgspec

@@ -1,7 +1,5 @@
 """Which release of the nodes a spec needs."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.types.levels import Need, level_needed_by

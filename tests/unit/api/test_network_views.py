@@ -1,7 +1,5 @@
 """Who is on a swarm's network, as an inspection shows it."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Everything that is wrong with the addresses of a new network is told at once."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import Forbidden, InvalidArgument

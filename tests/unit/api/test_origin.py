@@ -1,7 +1,5 @@
 """Which updates keep the labels that say that a service comes from a Compose file."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.rules.labels.origin import keep_origin

@@ -1,7 +1,5 @@
 """Web pages and tools are told apart."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

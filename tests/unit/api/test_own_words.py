@@ -1,7 +1,5 @@
 """Readers and alert receivers get every reason that the managers write. The reasons are found in the source."""
 
-from __future__ import annotations
-
 import ast
 import itertools
 import re

@@ -1,7 +1,5 @@
 """The codec against Google's library, over all messages there are; and what no library would send."""
 
-from __future__ import annotations
-
 import types
 import typing
 from typing import Any

@@ -1,7 +1,5 @@
 """Labels that publish a service's port on chosen addresses."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

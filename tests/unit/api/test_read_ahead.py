@@ -1,7 +1,5 @@
 """`Client.read_ahead`, with the daemon's HTTP server."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import socket

@@ -1,7 +1,5 @@
 """A reader cannot exhaust the daemon, or starve other clients."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,8 +1,6 @@
 """Nothing that a document lets clients ask for is passed over by chance: handlers read it, or it is refused by name, or
 dockerd does nothing with it, either."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import pkgutil

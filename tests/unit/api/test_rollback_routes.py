@@ -1,7 +1,5 @@
 """A rollback opens no address that is protected now. A small model of the proxy judges generated pairs of labels."""
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 

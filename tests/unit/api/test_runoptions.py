@@ -1,7 +1,5 @@
 """Labels that give services what only `docker run` has."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import Forbidden, InvalidArgument

@@ -1,7 +1,5 @@
 """The HTTP server on a real socket: errors, headers, hijacked streams."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

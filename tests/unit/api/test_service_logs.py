@@ -1,7 +1,5 @@
 """What clients read of services' logs: frames that say whose each line is, and what went wrong as the last one."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """How specs of services and tasks are shown from API 1.25 on."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What older clients see of a container's use."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.wire.stats import adapt_to_version

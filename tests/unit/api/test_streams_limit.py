@@ -1,7 +1,5 @@
 """Both gRPC servers bound what one connection may begin (HTTP/2's "rapid reset")."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

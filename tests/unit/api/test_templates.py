@@ -1,7 +1,5 @@
 """Placeholders of services, secrets and configs."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 

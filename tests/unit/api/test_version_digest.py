@@ -1,7 +1,5 @@
 """Which changes of a service make another version for the leader's verdict."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.rules.specs.versiondigest import version_digest

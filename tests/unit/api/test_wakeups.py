@@ -1,7 +1,5 @@
 """The patch of gRPC's wake-up socket applies, or fails loudly. gRPC starts once, so each case has its own process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

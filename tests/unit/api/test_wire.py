@@ -1,7 +1,5 @@
 """The sans-IO forms: any split of bytes gives the same events."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

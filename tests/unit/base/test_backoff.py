@@ -1,7 +1,5 @@
 """The wait between failing attempts."""
 
-from __future__ import annotations
-
 from base.backoff import backoff_delay
 
 

@@ -1,7 +1,5 @@
 """Messages between two processes of the daemon."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import AsyncIterator

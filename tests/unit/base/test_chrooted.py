@@ -1,7 +1,5 @@
 """A process without files reports late imports, and does not spin on an error."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Threads can decode a type for the first time together."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

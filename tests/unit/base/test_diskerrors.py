@@ -1,7 +1,5 @@
 """How a disk that refuses a write is called."""
 
-from __future__ import annotations
-
 import errno
 import sqlite3
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Points at which the daemon kills itself: which there are, when they count, and that nothing happens unasked."""
 
-from __future__ import annotations
-
 import re
 import signal
 import subprocess

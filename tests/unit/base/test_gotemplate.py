@@ -1,7 +1,5 @@
 """Go's templates. The expected texts are those of the docker CLI's `inspect --format`."""
 
-from __future__ import annotations
-
 import re
 import time
 

@@ -1,7 +1,5 @@
 """Durations are counted by how long they were."""
 
-from __future__ import annotations
-
 import pytest
 
 from base.histogram import DurationHistogram

@@ -1,7 +1,5 @@
 """One event, one line, whatever a client called its things."""
 
-from __future__ import annotations
-
 import json
 import logging
 

@@ -1,7 +1,5 @@
 """Threads for blocking work."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

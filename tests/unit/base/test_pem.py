@@ -1,7 +1,5 @@
 """Certificates and keys as people save them."""
 
-from __future__ import annotations
-
 import codecs
 import ssl
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What is left after capabilities were given up, in a process of its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Patterns of clients: the syntax they know, and no search without end."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Every place that reads a size such as `1.5g` uses the same parser."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.rules.labels import runoptions

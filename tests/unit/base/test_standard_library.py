@@ -1,7 +1,5 @@
 """Programs that start without installed packages: a start of Python takes a third of the time, and less memory."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

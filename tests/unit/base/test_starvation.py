@@ -1,7 +1,5 @@
 """Real processes that wait for a CPU, are stopped, or sleep."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

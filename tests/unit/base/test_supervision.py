@@ -1,7 +1,5 @@
 """What happens when a long-lived task fails or stalls, and how that is reported."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Who owns what runs in the background, and what is done in turn."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 

@@ -1,7 +1,5 @@
 """Which authorities our TLS contexts know."""
 
-from __future__ import annotations
-
 import os
 import ssl
 

@@ -1,7 +1,5 @@
 """A process that holds secrets leaves no core; the programs that it starts may."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

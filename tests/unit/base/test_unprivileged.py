@@ -1,7 +1,5 @@
 """Unprivileged processes, and their end. The program is the metrics' server, without a port."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """What tests of the builder's parts share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

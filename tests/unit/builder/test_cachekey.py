@@ -19,8 +19,6 @@ $Z&more
 doc
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Directories that outlive the steps that use them, and places of mounts that are no part of a layer."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

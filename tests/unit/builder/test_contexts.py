@@ -1,7 +1,5 @@
 """The client's directories: got ahead of the steps, once."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path

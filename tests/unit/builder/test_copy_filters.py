@@ -1,7 +1,5 @@
 """`COPY --parents` and `--exclude`: which files arrive, with which attributes, and what the cache can tell apart."""
 
-from __future__ import annotations
-
 import os
 import stat
 import struct

@@ -1,7 +1,5 @@
 """Reading Dockerfiles: lines, directives, instructions, stages."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """What instructions do to a configuration, the build's arguments, the cache's key, and words of history."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

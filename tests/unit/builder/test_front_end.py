@@ -1,7 +1,5 @@
 """Forms that BuildKit's Dockerfile front end accepts beyond its manual, and the warnings that it gives."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

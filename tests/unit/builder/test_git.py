@@ -1,7 +1,5 @@
 """Whose keys git uses. That it fetches repositories is in tests/integration."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The work for a Dockerfile or a .dockerignore is proportional to its size, or ends at a limit with a clear refusal."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import time

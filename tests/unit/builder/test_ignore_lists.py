@@ -1,7 +1,5 @@
 """Patterns as clients are told them, and which patterns may match nothing."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 
 import pytest

@@ -1,7 +1,5 @@
 """Images of root file systems, and instructions that change a configuration without a build."""
 
-from __future__ import annotations
-
 import gzip
 import os
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """What current Dockerfiles may say beside their instructions: documents, permissions, mounts, what stages need."""
 
-from __future__ import annotations
-
 import re
 import stat
 

@@ -1,7 +1,5 @@
 """Layers out of upper directories and back, and COPY: what arrives, as whom, and that nothing leads outside."""
 
-from __future__ import annotations
-
 import io
 import os
 import stat

@@ -1,7 +1,5 @@
 """Directories that are copied over others: what is made aside ends up as if it had been made in place."""
 
-from __future__ import annotations
-
 import os
 import stat
 import tempfile

@@ -1,7 +1,5 @@
 """Owners of copied files, as BuildKit 0.25 finds them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Where a build puts things: directories behind links that lead nowhere yet, and names of downloaded files."""
 
-from __future__ import annotations
-
 import os
 import tarfile
 from collections.abc import Iterator

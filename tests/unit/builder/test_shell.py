@@ -1,7 +1,5 @@
 """Words of a Dockerfile: quotes, escapes, variables."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 
 import pytest

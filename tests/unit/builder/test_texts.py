@@ -1,7 +1,5 @@
 """Dockerfiles and lists of ignored files as editors and shells save them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

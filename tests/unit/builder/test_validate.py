@@ -1,7 +1,5 @@
 """What is told of a stage before its first step runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from worker.engine.builder.dockerfile.arguments import BuildArguments

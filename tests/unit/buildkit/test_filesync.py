@@ -1,7 +1,5 @@
 """Directories on their way: what arrives, what travels a second time, and names that would lead elsewhere."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

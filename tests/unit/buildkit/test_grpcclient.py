@@ -1,7 +1,5 @@
 """Our gRPC client against gRPC's own server, over a connection that is open already."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The records of builds, and what happens to them."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 import pytest

@@ -1,7 +1,5 @@
 """`docker build --check`: findings as buildx reads them."""
 
-from __future__ import annotations
-
 import base64
 import json
 

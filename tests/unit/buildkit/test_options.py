@@ -1,7 +1,5 @@
 """What buildx says of a build, as a request: what is offered, and what is refused by name."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`--call=outline` and `--call=targets`: what buildx is told of a Dockerfile."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a build tells: all of it in order, in pieces that a message holds, up to what may wait for a client."""
 
-from __future__ import annotations
-
 import asyncio
 
 from api.errors import Cancelled, InvalidArgument

@@ -1,7 +1,5 @@
 """Which builds share kept files."""
 
-from __future__ import annotations
-
 import pytest
 
 from worker.engine.buildkit.filesync.projects import identify_project

@@ -1,7 +1,5 @@
 """What a provenance tells of a build, and what it keeps to itself."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

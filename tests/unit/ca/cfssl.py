@@ -1,7 +1,5 @@
 """A CA that speaks cfssl's protocol over HTTP, with the swarm's root key: what an operator would run."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """A real CA behind a real gRPC port with mutual TLS on loopback, its store a dict: what the CA's tests talk to."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

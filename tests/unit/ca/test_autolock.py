@@ -1,7 +1,5 @@
 """The lock on a manager's secrets: one unlock key opens all of them, whatever was interrupted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """An external CA signs, and what it signs is checked."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

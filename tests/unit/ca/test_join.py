@@ -1,7 +1,5 @@
 """Joining and renewing over real gRPC with mutual TLS: right token, wrong token, wrong root, rotation, removal."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

@@ -1,7 +1,5 @@
 """When certificates are renewed, and that a refusal is not the end of it."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

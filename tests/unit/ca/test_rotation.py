@@ -1,7 +1,5 @@
 """One root replaces another: the plan, step by step, and that nobody is shut out at any of them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

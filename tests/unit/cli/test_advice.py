@@ -1,7 +1,5 @@
 """Warnings and errors name the cause, and a way on that lasts."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import nullcontext
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Backups: whole, unreadable without the key, refused when they are not what they should be, restored as one."""
 
-from __future__ import annotations
-
 import fcntl
 import ssl
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which hosts stop the upgrade from a release whose published ports bypass the firewall."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The questions of the commands that act on this host. tests/simulation/system/questions.py has those for a swarm."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 from types import SimpleNamespace

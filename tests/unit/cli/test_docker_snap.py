@@ -1,7 +1,5 @@
 """Docker's snap is named when Compose fails with it."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

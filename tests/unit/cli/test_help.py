@@ -1,7 +1,5 @@
 """Help, suggestions for typos, and completion."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A hint that is meant for one host names Shoal's socket, because plain `docker` may reach another engine there."""
 
-from __future__ import annotations
-
 import ast
 import re
 

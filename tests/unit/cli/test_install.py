@@ -1,7 +1,5 @@
 """What `shoal install` asks of a host, and who else could change what root runs as a service."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

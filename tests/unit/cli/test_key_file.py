@@ -1,7 +1,5 @@
 """`shoal access add` writes no private key where a build would copy it."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """A manager is removed or rebooted only if the others reach each other."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

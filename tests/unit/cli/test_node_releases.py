@@ -1,7 +1,5 @@
 """`shoal node upgrade` installs no package that would skip a release."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The decisions of `shoal node`."""
 
-from __future__ import annotations
-
 import subprocess
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """What `apt remove` leaves in the exec-root. tests/integration/daemon/test_install.py checks links and rules."""
 
-from __future__ import annotations
-
 from cli.host import cleanup
 from daemon.config.settings import Config
 

@@ -1,7 +1,5 @@
 """What `shoal plan` tells of a service's update."""
 
-from __future__ import annotations
-
 from api.client.dryrun import Change
 from api.client.stackplan import describe_update, format_plan
 from api.types.servicestatus import PlannedResult

@@ -1,7 +1,5 @@
 """The clock that all waits of commands use."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """What commands mean in a directory with a Compose file, and what a script that runs there still gets."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from types import SimpleNamespace

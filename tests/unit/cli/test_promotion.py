@@ -1,7 +1,5 @@
 """A promotion whose host stops responding to the client."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec

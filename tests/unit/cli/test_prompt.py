@@ -1,7 +1,5 @@
 """Questions on real terminals."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

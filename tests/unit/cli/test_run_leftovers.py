@@ -1,7 +1,5 @@
 """`shoal run` removes the temporary services of killed clients, and nothing else."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from api.types.stacks import ONE_OFF_LABEL

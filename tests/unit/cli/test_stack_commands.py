@@ -1,7 +1,5 @@
 """The decisions of the everyday commands that need no swarm."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 

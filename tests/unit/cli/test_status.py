@@ -1,7 +1,5 @@
 """The table of `shoal status`."""
 
-from __future__ import annotations
-
 from api.types.overview import Problem
 from api.types.servicestatus import ServiceReport
 from cli.swarm import status

@@ -1,7 +1,5 @@
 """A `Containers` over fakes; only its records and directories are real."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path

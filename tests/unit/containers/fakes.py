@@ -1,7 +1,5 @@
 """Small, honest stand-ins for the parts that containers stand on: they keep state and refuse what the real ones do."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from pathlib import Path

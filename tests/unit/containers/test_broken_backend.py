@@ -1,7 +1,5 @@
 """When the engine itself is broken, every container and exec endpoint answers 500 with the reason, and goes on."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The container and exec endpoints over real HTTP: statuses, bodies, hijacked streams; only the parts are fakes."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What may be done with a container in which state, and what it leaves behind: the facade over fakes."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a bind of dockerd's own paths means on a host without dockerd."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

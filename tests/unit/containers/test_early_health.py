@@ -1,7 +1,5 @@
 """Early health checks of starting tasks: the engine's loop on virtual time, with a program that the test describes."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A run may end at any moment, also while something else is being written of its container: neither may be lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

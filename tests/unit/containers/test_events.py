@@ -1,7 +1,5 @@
 """The event bus: order, replay, filters, and what becomes of a slow reader."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

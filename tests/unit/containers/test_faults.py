@@ -1,7 +1,5 @@
 """A request with two faults: the first in dockerd's order is told. Programs react to some of them."""
 
-from __future__ import annotations
-
 from itertools import combinations
 from typing import Any
 

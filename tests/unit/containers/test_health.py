@@ -1,7 +1,5 @@
 """Health checks: what answers mean, and that the loop follows the container's life."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 

@@ -1,7 +1,5 @@
 """Looks into containers' roots."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

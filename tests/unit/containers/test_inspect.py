@@ -1,7 +1,5 @@
 """What users see of a container's processes: lists, measurements and words. Pure but for /proc."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Paths in the layers of an image, found without a mount."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

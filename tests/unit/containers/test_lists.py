@@ -1,7 +1,5 @@
 """Lists of containers, and how containers are found."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Secrets and configs that are mounted as directories."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from pathlib import Path

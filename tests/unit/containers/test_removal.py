@@ -1,7 +1,5 @@
 """A removal that takes its time, and one that fails: what others see of it meanwhile and after."""
 
-from __future__ import annotations
-
 import asyncio
 
 import aiohttp

@@ -1,7 +1,5 @@
 """What is there again after a crash of the daemon."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The pure rules: names, binds, configuration, limits, restart policies, detach keys, words, tables."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

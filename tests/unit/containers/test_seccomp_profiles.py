@@ -1,7 +1,5 @@
 """Custom seccomp profiles, and the default one, on hosts of each architecture."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

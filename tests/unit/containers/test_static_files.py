@@ -1,7 +1,5 @@
 """Which files of the previous image a new container gets, and that no link leads out of either."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

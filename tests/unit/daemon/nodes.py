@@ -1,7 +1,5 @@
 """Hosts whose membership, manager, log and certificates are real, and whose containers are fake."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A 32-bit host is refused at the start."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

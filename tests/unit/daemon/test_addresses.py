@@ -1,7 +1,5 @@
 """Which addresses a node listens on and tells others."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """The audit log's files are bounded, and a failing disk loses no entry silently."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

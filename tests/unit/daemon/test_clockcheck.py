@@ -1,7 +1,5 @@
 """What `docker info` says on a host whose clock is wrong."""
 
-from __future__ import annotations
-
 import pytest
 
 from base.clock import NS

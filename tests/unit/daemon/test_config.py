@@ -1,7 +1,5 @@
 """Flags and daemon.json: merged, checked, and refused by name."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A manager's whole data root is put back, or started on a second host."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A host's daemon.json of dockerd: each key is served, has no effect, or is refused with the reason."""
 
-from __future__ import annotations
-
 import codecs
 import json
 import sys

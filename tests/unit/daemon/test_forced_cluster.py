@@ -1,7 +1,5 @@
 """`--force-new-cluster` and `shoal restore` beside managers that still run, and the logs that a node sets aside."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

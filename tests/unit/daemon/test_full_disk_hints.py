@@ -1,7 +1,5 @@
 """The hint for a full disk is about what has the space."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

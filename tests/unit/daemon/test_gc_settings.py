@@ -1,7 +1,5 @@
 """The settings of garbage collection, and the default of log rotation."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Names by which this machine's API may be reached."""
 
-from __future__ import annotations
-
 from api.wire.hosts import names_of
 
 

@@ -1,7 +1,5 @@
 """Sockets that open this machine to everybody, and ports for unprivileged processes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,8 +1,6 @@
 """What a node does at its start when files of its membership are half made, lost or damaged. Its manager, log and
 certificates are real, its containers are made up."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A member of a swarm comes back from unexpected errors of its manager and its agent."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Where a node is reached after a restart."""
 
-from __future__ import annotations
-
 import pytest
 
 from daemon.swarm.addresses import Interfaces, refresh_addresses

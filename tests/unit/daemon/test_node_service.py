@@ -1,7 +1,5 @@
 """Asking many nodes at once."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """What a node says when its host is short of CPUs, and who is killed first when it is short of memory."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """The phases of a node's life in swarms, and what the node does about its manager."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

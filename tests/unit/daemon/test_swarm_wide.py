@@ -1,7 +1,5 @@
 """Who may reach a node's containers, and responses of other nodes that are cut off or malformed."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Images for tasks as they really come: from a registry, through the engine's own service."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from pathlib import Path

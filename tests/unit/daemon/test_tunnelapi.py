@@ -1,7 +1,5 @@
 """Who decides whether a manager's client may look into a container of this node."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The page's server: who gets in, what is passed on, and what is not."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

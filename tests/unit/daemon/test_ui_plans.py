@@ -1,7 +1,5 @@
 """What the web UI says of a drain, and which change its rollback undoes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec

@@ -1,7 +1,5 @@
 """What the page's scripts decide, without a browser: the terminal's screen, and what is known of a swarm."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from typing import Any

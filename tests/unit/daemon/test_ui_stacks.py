@@ -1,7 +1,5 @@
 """Stacks in the web UI, with the real docker CLI: what is refused before it runs, and what happens if it blocks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

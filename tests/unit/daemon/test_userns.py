@@ -1,7 +1,5 @@
 """Subordinate ids: whose they are, and which are free."""
 
-from __future__ import annotations
-
 import pytest
 
 from daemon.userns import free_range, ranges_of

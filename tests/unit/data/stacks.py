@@ -1,7 +1,5 @@
 """Compose files, and the managers' plan for them in a swarm that is described by a few facts."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.types.dataplan import DataRequest, DataService, RefusalCode

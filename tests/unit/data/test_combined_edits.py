@@ -1,7 +1,5 @@
 """One edit does not hide a change of data behind a rename, a second service or a read-only mount."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.types.swarm import IMAGE_ID_LABEL

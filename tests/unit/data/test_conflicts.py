@@ -1,7 +1,5 @@
 """A flag allows only what it names, and a refusal says how to finish the edit."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

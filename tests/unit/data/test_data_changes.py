@@ -1,7 +1,5 @@
 """A deployment or rollback that leaves data behind is refused, or says so."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

@@ -1,7 +1,5 @@
 """A global service does not leave its data behind, but its nodes may come and go."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.unit.data.stacks import Swarm, at, copy, stack_of

@@ -1,7 +1,5 @@
 """Removing or renaming a service does not let it start without the data for which it has waited."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.types.objects import Node

@@ -1,7 +1,5 @@
 """A member of a replicated service is its volume set, which records whether others have served without it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

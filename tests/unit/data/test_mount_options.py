@@ -1,7 +1,5 @@
 """A path keeps its data when its mount becomes read-only, gets another subpath, or is replaced by a tmpfs."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

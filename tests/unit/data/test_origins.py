@@ -1,7 +1,5 @@
 """Standby copies and snapshots count only for the data that they were made of."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

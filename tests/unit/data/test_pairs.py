@@ -1,7 +1,5 @@
 """No harmful pair of Compose files passes, and no harmless one is refused. `pairs/limits.py` has the exceptions."""
 
-from __future__ import annotations
-
 import random
 
 from tests.unit.data.pairs import model

@@ -1,7 +1,5 @@
 """The path decides which data a service has, wherever a volume was mounted before."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """Where a deployment puts services that have data."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The guess of a rename, if it is ambiguous, or if a manager has pinned the image."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A further replica needs the user's word, and what it leaves behind is a fault."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

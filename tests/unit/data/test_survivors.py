@@ -1,7 +1,5 @@
 """The members of a replicated service that start empty never outvote or replace the one that has the data."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A deployment gives data no second writer, whatever the data and its services are called."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

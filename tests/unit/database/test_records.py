@@ -1,7 +1,5 @@
 """The engine's records: what a full disk leaves of them, and what the end of the daemon does."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

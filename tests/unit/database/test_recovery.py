@@ -1,7 +1,5 @@
 """A database of records that is lost, damaged or put back to an older state: all is there again, nothing goes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

@@ -3,8 +3,6 @@
 These tests ask SQLite for its setting, because neither `kill -9` nor a simulated power loss takes its writes back.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from raft.core.messages import Stored

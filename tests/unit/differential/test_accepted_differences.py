@@ -4,8 +4,6 @@ Each case has what dockerd shows, the accepted way in which shoald differs, and 
 They go through the generator's own comparison.
 """
 
-from __future__ import annotations
-
 import json
 
 import pytest

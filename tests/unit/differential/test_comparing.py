@@ -1,7 +1,5 @@
 """The differential tests' own logic: a difference must be seen, and nothing else."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

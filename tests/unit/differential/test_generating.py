@@ -1,7 +1,5 @@
 """The generator of sequences: flags from the CLI's help, the same sequence for the same seed, steps for a shell."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from random import Random

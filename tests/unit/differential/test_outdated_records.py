@@ -1,7 +1,5 @@
 """The project's own records of dockerd are up to date. Without them, each run depends on dockerd's races."""
 
-from __future__ import annotations
-
 from tests.differential import recorded, scenario
 from tests.differential.engines import AGE_1_44
 

@@ -1,7 +1,5 @@
 """Records of dockerd: they come back as they were, and only for the commands that they were made with."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Sequences are cut down to the fewest commands and flags that still show a difference."""
 
-from __future__ import annotations
-
 from tests.differential.generator.sequence import Command, Sequence
 from tests.differential.generator.shrink import cut
 

@@ -1,7 +1,5 @@
 """When the comparison of two swarms looks, and what it passes over."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.differential.compare import Difference

@@ -1,7 +1,5 @@
 """Nodes with real image stores and peer channels on loopback addresses, and the leader's real directory."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """An ordinary update keeps the build of a service that `shoal deploy` has pinned."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """A failed download leaves its caller as it was."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

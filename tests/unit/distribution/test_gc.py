@@ -1,7 +1,5 @@
 """Images that tasks have fetched are removed when nothing needs them; users' images never are."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Images that are in no registry travel between nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Nodes ask each other for the layers of a registry's images."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """A second node keeps the pulled images of deployed services."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp import web
 from msgspec.structs import replace

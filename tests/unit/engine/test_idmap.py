@@ -1,7 +1,5 @@
 """Ids of containers and of the host."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """The host's reserve, on a cgroup tree of plain files."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Work that several ask for at once is done once."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

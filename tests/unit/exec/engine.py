@@ -1,7 +1,5 @@
 """An engine of dictionaries that behaves as the Protocol says, with faults a test can order."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time
@@ -196,7 +194,7 @@ class FakeEngine:
 
     def logs(
         self, task_id: str, container_id: str, wanted: LogsWanted, over: asyncio.Event
-    ) -> AsyncGenerator[LogPiece, None]:
+    ) -> AsyncGenerator[LogPiece]:
         return read(self, task_id, container_id, wanted, over)
 
     def log_attributes(self, ref: str) -> dict[str, str]:
@@ -204,9 +202,7 @@ class FakeEngine:
         self._call("logs", task_id)
         return {}
 
-    async def log_lines(
-        self, ref: str, options: LogOptions, over: asyncio.Event
-    ) -> AsyncGenerator[list[LogLine], None]:
+    async def log_lines(self, ref: str, options: LogOptions, over: asyncio.Event) -> AsyncGenerator[list[LogLine]]:
         """One list a look, as the engine's reader gives them; `tail` and `since` count as there."""
         _, box = self._box(ref)
         self.reading += 1

@@ -1,7 +1,5 @@
 """How tasks are prepared, and which containers of the engine are theirs. The engine is made up."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any, cast

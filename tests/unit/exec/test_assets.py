@@ -1,7 +1,5 @@
 """A task starts without the previous version's files if they are not at hand."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import errno

@@ -1,7 +1,5 @@
 """A task's spec as the engine's create request."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The controller shell: a whole life, failures, interrupted pulls, adoption after a restart."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

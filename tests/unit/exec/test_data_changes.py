@@ -1,7 +1,5 @@
 """A start that would fail is spared while it changes its data."""
 
-from __future__ import annotations
-
 import os
 import time
 

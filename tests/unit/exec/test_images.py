@@ -1,7 +1,5 @@
 """When a task's image is pulled, and that nobody waits for a registry in vain."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 from typing import Any

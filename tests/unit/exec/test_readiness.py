@@ -1,7 +1,5 @@
 """A task with a route runs once its port accepts the proxy's connections."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

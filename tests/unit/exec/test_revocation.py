@@ -1,7 +1,5 @@
 """A revocation finds the processes of execs that the engine no longer keeps."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from types import SimpleNamespace

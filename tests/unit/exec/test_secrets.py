@@ -1,7 +1,5 @@
 """Secrets and configs on a node: a task waits for a manager's word of them, and templates are filled in for it."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """Which failed health checks end a task that has not been healthy yet."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

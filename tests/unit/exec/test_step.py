@@ -1,7 +1,5 @@
 """`next_step` over every desired state x status x container phase, and the runs that tasks really make."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import msgspec

@@ -1,7 +1,5 @@
 """Unpacking archives: faithful to good ones, and not one byte outside of the root for hostile ones."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -1,7 +1,5 @@
 """Archives and blobs leave some room on the disk."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -3,8 +3,6 @@
 Ruff's list of banned names holds for the whole project, and an exception lifts all of its bans for a file.
 """
 
-from __future__ import annotations
-
 import ast
 
 from lab.paths import ROOT

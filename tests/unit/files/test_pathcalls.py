@@ -1,7 +1,5 @@
 """Calls on a file system that does not respond."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

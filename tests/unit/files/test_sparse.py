@@ -1,7 +1,5 @@
 """Sparse files in PAX archives."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import subprocess

@@ -1,8 +1,6 @@
 """The bytes of layers and archives. Caches and pushed images hang on the digests of layers: another digest for the same
 content is another image to all who have it."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

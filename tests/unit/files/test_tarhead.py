@@ -1,7 +1,5 @@
 """Heads made fast are, byte for byte, those that `tarfile` makes: ids of layers depend on it."""
 
-from __future__ import annotations
-
 import tarfile
 
 from hypothesis import given

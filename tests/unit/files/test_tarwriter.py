@@ -1,7 +1,5 @@
 """Directory trees as tar streams, read back by Python's own tarfile."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

@@ -1,7 +1,5 @@
 """Removing and copying whole trees by descriptors."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

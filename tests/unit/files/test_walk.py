@@ -1,7 +1,5 @@
 """The rules of the walker, and that the functions that read untrusted trees follow them."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -1,7 +1,5 @@
 """Small archives and images for tests."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

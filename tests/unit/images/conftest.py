@@ -1,7 +1,5 @@
 """A real store in a temporary directory, for the tests of images."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 

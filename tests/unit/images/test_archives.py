@@ -1,7 +1,5 @@
 """Load, save and import."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import io

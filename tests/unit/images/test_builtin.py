@@ -1,7 +1,5 @@
 """The built-in busybox: registered once, runnable layout, the same id everywhere."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What others wrote in an image's configuration is refused where it comes in, or can be used: nothing in between."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable, Iterator

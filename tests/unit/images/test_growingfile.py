@@ -1,7 +1,5 @@
 """Layers that are unpacked while their blobs arrive."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import os

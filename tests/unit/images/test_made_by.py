@@ -4,8 +4,6 @@ Made with `buildah from scratch`, `copy --chown 3:4 f /dir/f`, `config --cmd --e
 `docker-archive:` and to `oci-archive:`.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

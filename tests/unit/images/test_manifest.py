@@ -1,7 +1,5 @@
 """Manifests that could be read in two ways are refused."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

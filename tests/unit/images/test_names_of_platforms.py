@@ -1,7 +1,5 @@
 """Names that stand for the images of several platforms: what lists show, and what goes with a name."""
 
-from __future__ import annotations
-
 import io
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """How clients write platforms, and what is no platform."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import InvalidArgument

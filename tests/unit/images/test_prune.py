@@ -1,7 +1,5 @@
 """What a prune leaves alone."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Names: Docker's normal form and the familiar one."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The store: registration, names, holds, removal, and what is left after crashes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

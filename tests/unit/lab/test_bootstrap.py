@@ -1,7 +1,5 @@
 """A copy of script/bootstrap runs with few programs, and changes nothing here."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

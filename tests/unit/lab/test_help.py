@@ -1,7 +1,5 @@
 """Help is there before anything is installed: a fresh clone explains itself, and stays as it is."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """When script/lab runs script/bootstrap."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """script/trial without hosts: its reading of the guide, its visitor, and its report."""
 
-from __future__ import annotations
-
 import threading
 from functools import partial
 from http.server import HTTPServer, SimpleHTTPRequestHandler

@@ -1,7 +1,5 @@
 """The checker finds what it is there for, and accepts what is right."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.linearizability.checker import FOREVER, Operation, linearizable, version_faults

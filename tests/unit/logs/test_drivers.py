@@ -1,7 +1,5 @@
 """Log drivers: options as dockerd 20.10 takes and refuses them, wire formats, connections, and places in a log."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

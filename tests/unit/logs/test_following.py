@@ -1,7 +1,5 @@
 """Followers that the kernel tells of changes: at once, also over a rotation, and nothing stays open behind them."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

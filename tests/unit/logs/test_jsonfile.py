@@ -1,7 +1,5 @@
 """The json-file log as it is written."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Log drivers that are plugins, with a real little plugin."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -1,7 +1,5 @@
 """Reading json-file logs: selection, rotation, following, damage."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

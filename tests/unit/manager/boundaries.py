@@ -1,7 +1,5 @@
 """Requests with one boundary value each, for every field of a spec and every label. The fields come from the types."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """An HTTP client for the routes of an in-process swarm."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

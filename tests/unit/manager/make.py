@@ -1,7 +1,5 @@
 """Objects for the tests of the manager's planners: named by what matters, the rest by default."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

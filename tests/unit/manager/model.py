@@ -4,8 +4,6 @@ Nodes are simulated: they take up what is assigned to them, run it, and lose it 
 ones; a new leader gets new ones, with nothing remembered.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The request with which a client begins a revision."""
 
-from __future__ import annotations
-
 from api.types.dataplan import DataRequest, DataService
 from api.types.stacks import RevisionBody
 

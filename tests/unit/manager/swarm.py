@@ -3,8 +3,6 @@
 With the marker `virtual_time` it runs on the simulation's loop and network, and otherwise with gRPC on loopback.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Containers that users run by themselves on networks of the swarm: places given, kept and given back."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

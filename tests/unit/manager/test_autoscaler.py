@@ -1,7 +1,5 @@
 """Services whose number of tasks follows their use."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Updates that try the new version on a few tasks first."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

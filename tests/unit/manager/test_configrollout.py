@@ -1,7 +1,5 @@
 """New versions of secrets and configs, and the services that go over to them."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Services that run by the clock: exactly once at each time, whoever leads."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any

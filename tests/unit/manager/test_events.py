@@ -1,7 +1,5 @@
 """Events of a swarm's objects."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Operations find the leader through an election or a handover, and are sent again only when nothing was done."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """No delay or schedule waits for a time that a wrong clock has stored."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

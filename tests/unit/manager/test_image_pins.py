@@ -1,7 +1,5 @@
 """Which build a service is pinned to, and which nodes keep it."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.server.convert.swarm import service_view, task_view

@@ -1,7 +1,5 @@
 """The leader's loops begin and end with each term."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from types import SimpleNamespace

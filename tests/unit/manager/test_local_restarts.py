@@ -1,7 +1,5 @@
 """The managers' part in restarts on a node without a manager."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Logs of services through a swarm in one process: real managers and agents, logs of made-up containers."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Errors and hangs in the leader's loops, in a real swarm: other work continues, and the cause is reported."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The pure rules for `shoal.volumes=replicated`. tests/simulation/system/test_replication.py has whole sequences."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The swarm at a glance: what a reader knows is what the store has, whatever happens."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """A swarm mixes only consecutive releases."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

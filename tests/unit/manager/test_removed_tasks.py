@@ -1,7 +1,5 @@
 """What `docker stack rm --detach=false` sees while it waits."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

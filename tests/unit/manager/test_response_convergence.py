@@ -1,7 +1,5 @@
 """What a client reads right after a response is what it can change: no loop of the leader is still at it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

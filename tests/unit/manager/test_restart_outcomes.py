@@ -1,7 +1,5 @@
 """What restarts in place mean for deployments, versions and problems."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec

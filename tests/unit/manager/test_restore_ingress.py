@@ -1,7 +1,5 @@
 """A restored network must not lie inside the new swarm's ingress network."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.types.objects import Cluster, SwarmNetwork, Wire

@@ -1,7 +1,5 @@
 """What a rollback returns to: never the failing template, a revoked password, or silently an open route."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The swarm endpoints over a real socket, in front of a real swarm of one manager and one worker."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

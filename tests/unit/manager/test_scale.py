@@ -1,7 +1,5 @@
 """What must not grow with the size of the swarm: who wakes for a change, and what a plan costs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

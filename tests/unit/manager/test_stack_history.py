@@ -1,7 +1,5 @@
 """The lock and the history of stacks, on real managers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

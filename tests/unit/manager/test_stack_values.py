@@ -1,7 +1,5 @@
 """A stack's stored values, on real managers."""
 
-from __future__ import annotations
-
 import pytest
 import pytest_asyncio
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The rules for the start of a service of `shoal deploy`: how long it waits, and which health checks count."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

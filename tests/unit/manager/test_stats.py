@@ -1,7 +1,5 @@
 """The figures of `shoal stats`."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from api.types.history import Usage

@@ -1,7 +1,5 @@
 """A stopped service, as the managers see it. The simulation has the commands (`test_stops.py`)."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

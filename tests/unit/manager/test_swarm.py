@@ -1,7 +1,5 @@
 """Real managers and agents together: what survives a leader, a worker, a restart. Only the engines are made up."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

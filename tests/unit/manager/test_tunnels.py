@@ -1,7 +1,5 @@
 """Containers of other nodes, through any manager."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

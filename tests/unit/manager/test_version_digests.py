@@ -1,7 +1,5 @@
 """Equal specs have one digest, and those that release 0.7.0 has stored stay valid."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.types.objects import Service

@@ -1,7 +1,5 @@
 """WireGuard's phases, and the nodes' plans."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 from ipaddress import IPv4Address, IPv4Network

@@ -3,8 +3,6 @@
 tests/site runs the same scripts with PostgreSQL and Patroni.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -1,7 +1,5 @@
 """The guides take their snippets from the examples, which tests/site deploys."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The manual's links, navigation and generated parts."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

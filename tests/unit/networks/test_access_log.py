@@ -1,7 +1,5 @@
 """The files of the access log, and the merge of several nodes' logs."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a host asks of the managers for its users' containers, and what it gives back."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

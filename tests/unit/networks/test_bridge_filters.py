@@ -1,7 +1,5 @@
 """Which failures to write the ingress network's filter are tolerated."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """The embedded DNS' answers: bytes in, bytes out."""
 
-from __future__ import annotations
-
 import random
 import struct
 

@@ -1,7 +1,5 @@
 """The updates for the DNS process, and its index of names."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Sequence

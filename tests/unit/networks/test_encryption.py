@@ -1,7 +1,5 @@
 """Encrypted overlays: messages to the kernel, and that no key is ever given to it twice to send with."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable

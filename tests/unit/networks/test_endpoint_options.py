@@ -1,7 +1,5 @@
 """What a container may ask for on one of its networks by options of the driver."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import InvalidArgument

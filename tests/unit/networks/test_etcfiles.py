@@ -1,7 +1,5 @@
 """hosts, hostname and resolv.conf as text."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,8 +1,6 @@
 """Our chain in other programs' firewalls. That dockerd and the kernel agree is in
 tests/e2e/networking/test_other_firewalls.py."""
 
-from __future__ import annotations
-
 import pytest
 
 from worker.engine.networks.firewall import foreignrules, legacy

@@ -1,7 +1,5 @@
 """Whose forwarding it is. What follows from that is in tests/integration/networks/test_forwarding.py."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The decisions around the host's firewall. The packets' path is in tests/e2e/networking/test_host_firewall.py."""
 
-from __future__ import annotations
-
 import json
 from ipaddress import IPv4Interface
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Addresses and subnets: never twice, never a reserved one, the lowest first."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Address, IPv4Network
 
 import pytest

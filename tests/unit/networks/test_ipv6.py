@@ -1,8 +1,6 @@
 """What IPv6 adds to the decisions of networking. What the kernel makes of them is in
 tests/integration/networks/test_ipv6.py."""
 
-from __future__ import annotations
-
 import random
 import socket
 import struct

@@ -1,7 +1,5 @@
 """The load balancer tables, in the real kernel."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import random

@@ -1,7 +1,5 @@
 """What options of macvlan networks mean, in dockerd's words where they can't be."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import Conflict, InvalidArgument

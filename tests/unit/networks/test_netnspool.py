@@ -1,7 +1,5 @@
 """Namespaces made ahead of time; open files stand for them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import BinaryIO
 

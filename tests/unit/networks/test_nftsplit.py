@@ -1,7 +1,5 @@
 """Scripts that are too large for one transaction."""
 
-from __future__ import annotations
-
 from worker.engine.networks.kernel.nftsplit import split_in_half
 
 SCRIPT = """delete table ip t

@@ -1,7 +1,5 @@
 """What a host makes of what it was told: names, peers, backends; the text of the tables; and where ports lead."""
 
-from __future__ import annotations
-
 import struct
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The engine's comparison of kernel and state, while containers come and go."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

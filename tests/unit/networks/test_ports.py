@@ -1,7 +1,5 @@
 """Published ports: what can be asked for, and who holds what."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """The probes of large swarms: a detector for each node, on virtual time."""
 
-from __future__ import annotations
-
 import random
 import struct
 

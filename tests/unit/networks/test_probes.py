@@ -1,7 +1,5 @@
 """The pure parts of probes between nodes: verdicts, path MTU, packets, and the backends that follow."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections import Counter

@@ -1,7 +1,5 @@
 """The pure parts of the mesh's relay: its header and its table; and how lines with descriptors travel."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections import Counter

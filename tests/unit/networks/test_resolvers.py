@@ -1,7 +1,5 @@
 """Which servers a container asks, on hosts of different kinds."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

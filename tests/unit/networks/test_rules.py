@@ -1,7 +1,5 @@
 """nftables text. That the kernel takes it and does what it says is in tests/integration/networks/test_networks.py."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """The records of containers that join and leave networks."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any

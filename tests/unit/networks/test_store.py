@@ -1,7 +1,5 @@
 """Which networks can be made, found, listed and removed."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

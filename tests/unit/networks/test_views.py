@@ -1,7 +1,5 @@
 """What clients see of the networks of a container that does not run."""
 
-from __future__ import annotations
-
 from api.types.endpoint import EndpointSettings
 from worker.engine.networks.sandbox import views
 

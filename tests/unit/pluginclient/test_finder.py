@@ -1,7 +1,5 @@
 """Plugins that the engine runs itself, beside those on sockets: which of them a name means."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Artifacts of plugins: from an archive to a registry and back, what other engines push, and what is collected."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -1,7 +1,5 @@
 """What a plugin says of itself: casing, both formats, what is refused, what it asks of the host, what users set."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

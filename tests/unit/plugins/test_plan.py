@@ -1,7 +1,5 @@
 """The specification of a plugin's container, where its files are, and when it is started again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

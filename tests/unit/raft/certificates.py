@@ -1,7 +1,5 @@
 """A throw-away authority for tests, so that the real mutual TLS path is used."""
 
-from __future__ import annotations
-
 import datetime
 from dataclasses import dataclass
 

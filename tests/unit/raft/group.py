@@ -1,7 +1,5 @@
 """Real members for tests: SQLite in a temporary folder, gRPC with mutual TLS over loopback, a dictionary as state."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The log at rest: nothing readable, nothing moved, keys that rotate; and a log that one member begins again."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from pathlib import Path

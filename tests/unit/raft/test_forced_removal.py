@@ -1,7 +1,5 @@
 """A member forces a new group. The old group goes on if it has a quorum; its members give way if it has none."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Three real members over loopback gRPC with mutual TLS and SQLite logs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sqlite3

@@ -1,7 +1,5 @@
 """One test for each claim of the thesis that the core must keep; the section is in the docstring."""
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 import pytest

@@ -1,7 +1,5 @@
 """Read points: which question's response is good for whom, and that a slow answer is one."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A member whose disk was put back to an earlier state, together with everything that could reveal that locally."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raft.core.messages import AppendReply, Entry, EntryKind, Heartbeat, Vote

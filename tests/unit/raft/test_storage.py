@@ -1,7 +1,5 @@
 """The SQLite log: what it gives back, what it survives, and what it must find."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Links and handlers by themselves: bounds, chunks, and breaks that are told."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field

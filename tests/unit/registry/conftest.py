@@ -1,7 +1,5 @@
 """A registry, and the store of the tests of images, for those of registries."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 

@@ -1,7 +1,5 @@
 """A registry in the test's own loop: it speaks the distribution protocol over real sockets, and fails on demand."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

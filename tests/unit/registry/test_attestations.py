@@ -1,7 +1,5 @@
 """Images that came with an index go with the same index."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """A task's pull moves a tag, but builds keep the base image that a user has chosen."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 

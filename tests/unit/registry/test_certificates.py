@@ -1,7 +1,5 @@
 """Registries behind TLS with a private authority: trusted when its certificate is where Docker keeps them, else not."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import socket

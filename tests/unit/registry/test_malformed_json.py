@@ -1,7 +1,5 @@
 """JSON from a registry or a cache service that cannot be decoded gives an ordinary error."""
 
-from __future__ import annotations
-
 import base64
 import json
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Credentials go to the registry's own origin, and nowhere else."""
 
-from __future__ import annotations
-
 import aiohttp
 import pytest
 from aiohttp import web

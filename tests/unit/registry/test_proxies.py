@@ -1,7 +1,5 @@
 """What the daemon's environment means for requests to registries and web servers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

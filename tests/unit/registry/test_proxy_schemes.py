@@ -1,7 +1,5 @@
 """Registries behind HTTP, HTTPS and SOCKS5 proxies. Only the proxies know the registry's name."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

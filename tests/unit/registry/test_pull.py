@@ -1,7 +1,5 @@
 """Pulling from a registry that behaves, refuses, breaks off, lies, or is slow."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """Pushing to a registry: what arrives can be pulled again."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

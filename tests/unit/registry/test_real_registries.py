@@ -1,7 +1,5 @@
 """What real registries do beyond the specification: cookies, redirects to another login, and limits on pulls."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Build caches in registries: what goes there comes back, and nothing of it gets a name."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

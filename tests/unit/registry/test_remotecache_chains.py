@@ -1,7 +1,5 @@
 """Records of steps: what is written is found, by any of the keys of its files."""
 
-from __future__ import annotations
-
 from worker.engine.remotecache.chains import Key, Link, Record, Records, Result, build_records
 
 OLD, NEW = Result(1, "2021-01-01T00:00:00Z"), Result(2, "2022-01-01T00:00:00Z")

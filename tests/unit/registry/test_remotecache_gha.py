@@ -1,7 +1,5 @@
 """Build caches in GitHub's cache service: what one run writes is there for the next, and for runs that may read it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack

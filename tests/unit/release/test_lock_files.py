@@ -1,7 +1,5 @@
 """The lock files in requirements/ agree with pyproject.toml and with each other."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 

@@ -1,7 +1,5 @@
 """script/notices.py collects the copyright notices for the Debian package."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """A client that pip has installed can give a host the same source as the clone that it came from."""
 
-from __future__ import annotations
-
 import io
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The promises of docs/reference/stability.md that no other test pins."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The version and commit of clones, archives and built packages, on small real git repositories."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Names on the wire and on disk do not change (docs/contributing/extending.md, Pinned names)."""
 
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

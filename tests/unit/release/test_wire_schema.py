@@ -1,7 +1,5 @@
 """The comparison with pinned names accepts renames in Python, and reports every change of the encoded form."""
 
-from __future__ import annotations
-
 import enum
 from typing import Literal
 

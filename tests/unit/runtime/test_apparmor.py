@@ -1,7 +1,5 @@
 """Whether a container's profile is there."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

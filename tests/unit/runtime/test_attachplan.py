@@ -1,7 +1,5 @@
 """Which mounts crun makes, and which the engine attaches by descriptors."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

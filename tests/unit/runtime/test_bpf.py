@@ -1,7 +1,5 @@
 """Quicker filters decide as the programs that they are made of: the default profile's, and random ones."""
 
-from __future__ import annotations
-
 import ctypes
 import random
 import struct

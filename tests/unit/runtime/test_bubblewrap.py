@@ -1,7 +1,5 @@
 """What a program needs in the sandbox in order to start."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

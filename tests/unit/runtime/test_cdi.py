@@ -1,7 +1,5 @@
 """Devices that a driver brings into a container."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A monitor's connections."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The runtime's state directory."""
 
-from __future__ import annotations
-
 from worker.engine.runtime.crun import Crun
 
 

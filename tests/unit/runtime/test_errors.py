@@ -3,8 +3,6 @@
 The messages are recorded from real runs of crun 1.8.1 (Debian 12), 1.21 (Debian 13) and 1.28 (the one after).
 """
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import Internal, InvalidArgument, NotFound, ShoalError

@@ -1,7 +1,5 @@
 """The wire between daemon and monitor, and the runtime's words."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The resolution of a mount's destination, on plain directories."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

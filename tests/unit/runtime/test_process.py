@@ -1,7 +1,5 @@
 """The daemon's end of a monitor's socket, with a monitor that says what the test wants."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

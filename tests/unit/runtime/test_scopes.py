@@ -1,7 +1,5 @@
 """Where the cgroups of containers are on a host with systemd."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import InvalidArgument

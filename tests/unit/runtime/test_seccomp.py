@@ -1,7 +1,5 @@
 """The default profile, and the cache of its compiled form."""
 
-from __future__ import annotations
-
 import base64
 import errno
 import platform

@@ -1,7 +1,5 @@
 """The default filter beside dockerd's: each difference has a reason here, and there are no others."""
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The OCI specification: Docker's defaults, and nothing beyond what the daemon has."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Users as the image's own files name them."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """The leader restores nothing for a stack's certificate that the certificate could not deploy."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.unit.stackaccess.world import container, spec, world_in

@@ -1,7 +1,5 @@
 """Which paths of a host count as having data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from worker.volumes.directories import with_data

@@ -1,7 +1,5 @@
 """The volumes that a prune, a copy or an order of the leader must leave alone."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import Conflict

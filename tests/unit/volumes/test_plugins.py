@@ -1,7 +1,5 @@
 """Volume plugins: the protocol with a real little plugin, and what a plugin may do wrong."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Which snapshot a restore takes if the user names none."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

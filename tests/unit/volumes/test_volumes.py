@@ -1,7 +1,5 @@
 """Volumes: names, options, holders, durability and the filters, on real records in a temporary directory."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`Builder`: the builds of this host, the cache of steps, and POST /commit."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import shutil
@@ -212,7 +210,7 @@ class Builder:
         """Pause a running container for the time of a `with` block. Ended and paused containers don't change anyway."""
         try:
             await self._containers.pause(container.id)
-        except (Conflict, NotFound):
+        except Conflict, NotFound:
             yield
             return
         try:

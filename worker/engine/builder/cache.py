@@ -7,8 +7,6 @@ Invariant: only images that were built on this host are found automatically. An 
 history, so such images count only if the user names them (`--cache-from`).
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any

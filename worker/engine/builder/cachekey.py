@@ -4,8 +4,6 @@ BuildKit hashes the JSON of its own descriptions of steps, byte for byte: names,
 step that has no key here is never found in a cache of BuildKit's, nor found by BuildKit in ours.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import posixpath

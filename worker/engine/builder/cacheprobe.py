@@ -3,8 +3,6 @@
 With these keys a cache may have the copy itself. Then the stage is not built, nor is its base image pulled.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 
@@ -50,7 +48,7 @@ class CacheProbe:
         try:
             async with self._looking:
                 return await copystep.predict_keys(layers, instruction, await self._probe_origin(name, index, layers))
-        except (_Unforeseen, ShoalError, OSError):  # the build of the stage will say what is wrong
+        except _Unforeseen, ShoalError, OSError:  # the build of the stage will say what is wrong
             return UNKNOWN
 
     async def _probe_origin(self, name: str, index: int, layers: LayerBuilder) -> Files:

@@ -1,7 +1,5 @@
 """Running builds by the names that clients have given them, for cancelling."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Errors before the first step are raised, later errors end the output.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections import deque

@@ -3,8 +3,6 @@
 The classic `POST /build` and BuildKit's protocol use the same builder, each with its own kind of client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path

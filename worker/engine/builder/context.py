@@ -3,8 +3,6 @@
 Invariant: a context is unpacked by our own code into a new directory. Files in it are opened only below this directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import AsyncIterator
@@ -141,7 +139,7 @@ def read_text_file(files: Path, path: str) -> str | None:
         try:
             with open_file(root, path) as file:
                 return _decode_file(file.read(DOCKERFILE_BYTES_MAX + 1), path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
 
 

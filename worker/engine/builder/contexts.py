@@ -4,8 +4,6 @@ when a step first needs the files.
 Invariant: the sender of a directory applies the patterns of the directory's own .dockerignore.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence

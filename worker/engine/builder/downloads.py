@@ -1,7 +1,5 @@
 """Files from the web, for ADD, remote contexts and `docker import`."""
 
-from __future__ import annotations
-
 import contextlib
 import email.utils
 import posixpath

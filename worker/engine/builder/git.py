@@ -6,8 +6,6 @@ are the keys in the ssh agent of the build's client. A server controls what git 
 has only the target directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

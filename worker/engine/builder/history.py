@@ -1,7 +1,5 @@
 """How `docker history` shows the steps of a BuildKit build: as instructions, in BuildKit's format. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

@@ -1,8 +1,6 @@
 """`docker import`: makes an image with one layer from an archive of a root file system, and applies `--change`
 instructions."""
 
-from __future__ import annotations
-
 import contextlib
 import tarfile
 from collections.abc import AsyncIterator, Sequence

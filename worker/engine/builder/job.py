@@ -1,7 +1,5 @@
 """`Tools` belong to all builds of this host, and a `Job` to all stages of one build."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Reports the progress of a build: as the text of the classic builder, or as BuildKit's steps."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

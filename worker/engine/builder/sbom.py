@@ -4,8 +4,6 @@ By BuildKit's protocol, the scanner finds the result at a path in its environmen
 documents to another path.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """What a build may do for the certificate of a stack (docs/design/access.md). Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol

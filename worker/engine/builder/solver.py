@@ -5,8 +5,6 @@ Invariant: a build for several platforms reads the Dockerfile and the client's f
 platforms that have it in common.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Collection, Mapping, Sequence

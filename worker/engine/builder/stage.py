@@ -1,7 +1,5 @@
 """One stage of a build: the base image, then the steps. Each step makes an image, or finds the image in the cache."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence

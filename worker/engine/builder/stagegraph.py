@@ -1,7 +1,5 @@
 """The stages of a build. Each stage is built once, with the first need."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence

@@ -1,7 +1,5 @@
 """The client of `POST /build?version=2` without a session: it has sent its files with the request, and reads text."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path

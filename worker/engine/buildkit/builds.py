@@ -5,8 +5,6 @@ Control's Solve lasts as long as the build. When Solve ends, the other calls are
 ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,8 +1,6 @@
 """A directory of the client with a build cache (`--cache-to type=local`) or images (`oci-layout://`): blobs by digest,
 over containerd's content service, which buildx serves in the session."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Annotated, Final, TypeVar

@@ -1,7 +1,5 @@
 """BuildKit's side of the engine, composed: serves `POST /grpc` and `POST /session`."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path

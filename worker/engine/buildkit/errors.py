@@ -1,7 +1,5 @@
 """Errors in the form that buildx reads: a google.rpc.Status with the lines of the Dockerfile that caused the error."""
 
-from __future__ import annotations
-
 import base64
 import json
 

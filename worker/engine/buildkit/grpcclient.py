@@ -1,7 +1,5 @@
 """A gRPC client on a connection that the peer has opened."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import urllib.parse

@@ -4,8 +4,6 @@ client.
 Kept in memory, up to a number of builds and bytes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence

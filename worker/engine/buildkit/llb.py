@@ -1,8 +1,6 @@
 """Represents an image as a BuildKit graph. Clients can use the graph as the input of their next build, and send it back
 unchanged. Pure."""
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument, NotSupported
 from api.wire.protobuf import decode, encode
 from worker.engine.buildkit.messages import Definition, Empty, Input, Op, Source

@@ -1,8 +1,6 @@
 """The messages of `moby.buildkit.v1` for requests of buildx on /grpc. Fields that this program neither reads nor sets
 are left out. Pure."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

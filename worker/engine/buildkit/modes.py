@@ -1,8 +1,6 @@
 """Converts file modes to and from Go's form, which BuildKit uses: kind and special bits at the top, permissions below.
 Pure."""
 
-from __future__ import annotations
-
 import stat
 from typing import Final
 

@@ -4,8 +4,6 @@ An option that this builder does not support is an error that names the option. 
 ignored, like unknown options are by BuildKit itself.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Mapping
@@ -174,7 +172,7 @@ def _parse_caches(options: Mapping[str, str]) -> _Caches:
                 caches.services.append({str(key): str(value) for key, value in attributes.items()})
             else:
                 caches.others.append(str(entry.get("Type")))
-    except (ValueError, TypeError, AttributeError):
+    except ValueError, TypeError, AttributeError:
         raise InvalidArgument(f"invalid cache-imports: {text[:200]!r}") from None
     return caches
 

@@ -4,8 +4,6 @@ Secrets and logins come by a session, as with buildx, and so do the files, unles
 Progress and the image's id are objects of the response.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

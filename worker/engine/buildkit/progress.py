@@ -3,8 +3,6 @@
 Each change of a step sends the whole step again. Messages that the client has not fetched yet are kept, up to a limit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator, Sequence

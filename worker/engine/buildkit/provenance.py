@@ -4,8 +4,6 @@ Of BuildKit's fields, the graph of steps and its layers are left out: there is n
 the same.
 """
 
-from __future__ import annotations
-
 import base64
 import csv
 from collections.abc import Mapping, Sequence

@@ -1,8 +1,6 @@
 """Connects a client's connection with a socket of this host: the gRPC server's socket, or the socket for a client's ssh
 agent."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Protocol

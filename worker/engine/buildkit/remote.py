@@ -1,8 +1,6 @@
 """Build contexts other than a client's directory: a repository, an archive on the web, or an archive from the client
 (`docker build - < context.tar`), which the client sends only once."""
 
-from __future__ import annotations
-
 import errno
 import os
 import urllib.parse

@@ -1,7 +1,5 @@
 """The gRPC server behind /grpc: passes calls to their methods, and reports errors in the form that buildx reads."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

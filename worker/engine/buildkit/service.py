@@ -1,7 +1,5 @@
 """BuildKit's services `Control` and `LLBBridge`, as far as buildx uses them."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import Final, Protocol

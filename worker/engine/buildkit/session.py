@@ -3,8 +3,6 @@
 A session can be found by its id from the start of its connection to the end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import urllib.parse

@@ -1,7 +1,5 @@
 """Messages for the daemon's requests to buildx on /session. Pure."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """The client of a build, asked over a session: `worker.engine.builder.client.Client`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -178,7 +176,7 @@ class SessionClient:
     async def secret(self, secret_id: str) -> bytes | None:
         try:
             return (await self._session.ask(SECRET, SecretRequest(id=secret_id), SecretResponse)).data
-        except (NotFound, NotSupported):
+        except NotFound, NotSupported:
             return None
 
     @contextlib.asynccontextmanager
@@ -201,7 +199,7 @@ async def login(session: Session, registry: str) -> AuthConfig | None:
     host = _HUB_HOST if registry == DEFAULT_DOMAIN else registry
     try:
         credentials = await session.ask(CREDENTIALS, CredentialsRequest(host=host), Credentials)
-    except (NotFound, NotSupported):
+    except NotFound, NotSupported:
         return None
     if credentials.username:
         return AuthConfig(username=credentials.username, password=credentials.secret, serveraddress=registry)

@@ -1,7 +1,5 @@
 """The client's ssh agent as a socket on this host. Each connection becomes a call to the client."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

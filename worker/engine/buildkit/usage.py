@@ -1,7 +1,5 @@
 """Answers `docker buildx ls`, `inspect`, `du` and `prune`: the only worker, and the cache."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Protocol
 

@@ -1,8 +1,6 @@
 """The dependencies of all classes in this package: the other parts of the engine, the container store, paths on disk,
 the host."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

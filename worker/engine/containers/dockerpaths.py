@@ -5,8 +5,6 @@ Nothing is made on the host.
 A bind of one of the daemon's own sockets is treated in the same way: it waits for the socket, instead of making a
 directory in its place."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """The networks of a container. Pure."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.types.endpoint import EndpointSettings

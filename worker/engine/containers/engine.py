@@ -4,8 +4,6 @@ Promises to callers: every change is durable when the call returns; `list` and `
 stop of a container; `close` leaves containers running, and `start_up` finds them again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Records of the `containers` table. A change is written before a client hears of it; the table is read once, at the
 start."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

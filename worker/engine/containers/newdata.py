@@ -5,8 +5,6 @@ accepts no client from the network. An early check would let the services that w
 also harm a first start: as root, `rabbitmq-diagnostics ping` creates a cookie file that the server cannot read.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 from collections.abc import Iterable
@@ -68,7 +66,7 @@ async def _is_empty(path: Path, subpath: str, *, on_error: bool, ignored: tuple[
         return await pathcalls.run(path, partial(_has_no_data, path, posixpath.normpath(subpath), ignored))
     except NotADirectoryError:
         return False  # a bound file or socket
-    except (OSError, Unavailable):
+    except OSError, Unavailable:
         return on_error
 
 

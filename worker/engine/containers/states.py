@@ -1,7 +1,5 @@
 """The states of a container and the moves between them: a single table, asserted at every write. Pure."""
 
-from __future__ import annotations
-
 import enum
 
 from api.errors import Conflict

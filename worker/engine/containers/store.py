@@ -4,8 +4,6 @@ Invariants: a name belongs to a single container or creation under way; a record
 except for records never written (`ContainerRecord.traceless`); states move along `states.TRANSITIONS` only.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -5,8 +5,6 @@ a link to the host's files in the place of a directory. So the part is opened be
 directory itself is mounted at a path that only the engine can change.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,8 +1,6 @@
 """The SQLite file of an engine's records: a single table of MessagePack values by kind and key. Everything here
 blocks."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 import tempfile

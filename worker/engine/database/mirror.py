@@ -8,8 +8,6 @@ crash or a power failure may tear a file, which its checksum shows. The database
 writes the file again. Everything here blocks; callers run it in threads.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re
@@ -214,7 +212,7 @@ def read(path: Path) -> Copy | None:
         if file.packed:
             return Copy(file.table, file.key, b64decode(file.packed))
         return Copy(file.table, file.key, msgspec.msgpack.encode(file.value))
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return None
 
 

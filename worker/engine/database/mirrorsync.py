@@ -4,8 +4,6 @@ Nobody waits for the files, and changes in quick succession are filed together. 
 next change.
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from collections.abc import Collection, Iterable

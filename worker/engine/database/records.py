@@ -9,8 +9,6 @@ file. If the file is unreadable, too, the record is left out and stays where it 
 daemon starts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -4,8 +4,6 @@ The old file is kept beside the new file, as `engine.db.damaged-<time>` or `engi
 its name last, so a crash during the rebuild does no harm: the next start begins again.
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 import time

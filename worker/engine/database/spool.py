@@ -2,8 +2,6 @@
 file on another disk, where the next daemon finds them.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from pathlib import Path

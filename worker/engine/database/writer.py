@@ -1,8 +1,6 @@
 """The blocking side of an engine's records: the database, the mirror copies, and changes that came too early for a full
 disk. Only a single thread calls it."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import os

@@ -4,8 +4,6 @@ Invariants: every subscriber sees all messages in the order of their publication
 message is dropped silently: a subscriber who falls behind the limit gets an error, and is ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections import deque

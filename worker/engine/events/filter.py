@@ -3,8 +3,6 @@
 Values of a filter are alternatives, different filters must all agree; only `label` needs every value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgspec

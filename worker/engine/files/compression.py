@@ -3,8 +3,6 @@
 gzip (isal), zstd, bzip2, xz, or none, as Docker accepts. No program is started to inflate anything.
 """
 
-from __future__ import annotations
-
 import bz2
 import hashlib
 import lzma

@@ -1,7 +1,5 @@
 """File descriptors that are closed at the end of a block."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager

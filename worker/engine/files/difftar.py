@@ -4,8 +4,6 @@ The same content gives the same bytes: entries are sorted, times are whole secon
 mode and extended attributes only. Marks of overlayfs become `.wh.` entries, attributes of overlayfs stay here.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """`mkdir -p` below a directory that stands for `/`, whatever links lie on the way. Blocking."""
 
-from __future__ import annotations
-
 import errno
 import os
 

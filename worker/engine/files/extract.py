@@ -6,8 +6,6 @@ links go through the same resolver. With `whiteouts`, AUFS-style deletion marks 
 overlayfs's own: `.wh.NAME` a 0:0 character device, `.wh..wh..opq` the opaque attribute.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

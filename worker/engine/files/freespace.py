@@ -4,8 +4,6 @@ Containers, records and logs need that last part. A small archive can hold files
 headers are compared with the free space before a byte is written.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

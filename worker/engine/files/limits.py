@@ -1,7 +1,5 @@
 """Limits for images and archives from outside, all in this place. Bytes unless the name says otherwise."""
 
-from __future__ import annotations
-
 CHUNK = 1 << 20
 """Read and write size of all streams."""
 

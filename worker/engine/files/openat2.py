@@ -6,8 +6,6 @@ links and links to links are resolved as if the directory were `/`, and magic li
 Invariant: no device is opened. Such files can have any device number, and no cgroup limits the daemon's access.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

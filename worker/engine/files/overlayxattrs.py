@@ -4,8 +4,6 @@ They are `trusted.overlay.*`. A user namespace has no access to these, so there 
 and use `user.overlay.*`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 

@@ -8,8 +8,6 @@ do not add threads.
 The registry of pending calls is global, as the threads are.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

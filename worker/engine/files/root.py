@@ -4,8 +4,6 @@ A `Root` is no `Path` on purpose: it has neither `__fspath__` nor `/`, so the ty
 and `root / name`. Both would let a link in the tree lead to the host's files.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
@@ -79,12 +77,12 @@ class Root:
             for name in os.listdir(top.fd):
                 remove_at(top.fd, name)
 
-    def walk(self) -> Generator[Directory, None, None]:
+    def walk(self) -> Generator[Directory]:
         """See `walk.walk`."""
         with self.open_top() as top:
             yield from walk(top)
 
-    def walk_entries(self) -> Generator[tuple[Directory, Entry], None, None]:
+    def walk_entries(self) -> Generator[tuple[Directory, Entry]]:
         """See `walk.walk_entries`."""
         with self.open_top() as top:
             yield from walk_entries(top)

@@ -1,7 +1,5 @@
 """Disk usage of directory trees."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from pathlib import Path

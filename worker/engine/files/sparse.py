@@ -3,8 +3,6 @@
 Such a member has only the regions with data, and a map of their offsets. The holes between them are read as zeros.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final

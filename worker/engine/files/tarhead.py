@@ -4,8 +4,6 @@
 names, links, devices, large numbers or extended attributes.
 """
 
-from __future__ import annotations
-
 import tarfile
 
 _KINDS = {

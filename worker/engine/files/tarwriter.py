@@ -5,8 +5,6 @@ Invariant: nothing outside the root is read, whatever processes inside rename or
 the stream; names that the format has no space for go into pax headers.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
@@ -67,7 +65,7 @@ class TarWriter:
         self._held = 0
         """Bytes in `_parts`."""
 
-    def pieces(self, start: str = "", name: str = "", *, end: bool = True) -> Generator[bytes, None, None]:
+    def pieces(self, start: str = "", name: str = "", *, end: bool = True) -> Generator[bytes]:
         """The tar in pieces of about CHUNK_BYTES, with its end mark unless `end` is false: parents before children,
         sorted.
 
@@ -232,7 +230,7 @@ class Tree(msgspec.Struct, frozen=True):
     ids: IdMap = SAME
     """The archive has the owners that containers see."""
 
-    def pieces(self, *, end: bool = True) -> Generator[bytes, None, None]:
+    def pieces(self, *, end: bool = True) -> Generator[bytes]:
         """See `TarWriter.pieces`."""
         device = os.stat(self.root).st_dev if self.one_device else None
         return TarWriter(self.root, _Plain(self.ids, device)).pieces(self.start, self.name, end=end)

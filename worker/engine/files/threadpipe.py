@@ -4,8 +4,6 @@ Invariant: at most a few chunks wait between the two sides. If the sender fails 
 error; if the reader ends early, the sender is let go. Each stream has a thread of its own: slow senders hold up nobody.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

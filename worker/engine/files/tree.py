@@ -3,8 +3,6 @@
 Invariant: every entry is reached by a directory descriptor and a single name component, and never followed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

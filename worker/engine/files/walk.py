@@ -8,8 +8,6 @@ whatever other processes rename or link meanwhile. The rules are the same for ev
   longer than `limits.PATH_MAX`, because no archive with such a name can be unpacked: asking for one fails.
 """
 
-from __future__ import annotations
-
 import os
 from collections import deque
 from collections.abc import Generator, Iterator
@@ -80,7 +78,7 @@ class Directory:
         self.pending.append(entry)
 
 
-def walk(top: int) -> Generator[Directory, None, None]:
+def walk(top: int) -> Generator[Directory]:
     """Yield the directory `top`, and then depth first each one that the caller passes to `Directory.descend`."""
     with closing(Position(top)) as position:
         yield position.levels[0]
@@ -92,7 +90,7 @@ def walk(top: int) -> Generator[Directory, None, None]:
                 yield child
 
 
-def walk_entries(top: int) -> Generator[tuple[Directory, Entry], None, None]:
+def walk_entries(top: int) -> Generator[tuple[Directory, Entry]]:
     """Yield all entries below `top`, sorted by the bytes of their names. A directory's content follows it directly."""
     with closing(Position(top)) as position:
         plan_all(position.levels[0])

@@ -1,7 +1,5 @@
 """Starts writing a growing file to the disk early: a later sync finds most of the work done."""
 
-from __future__ import annotations
-
 import ctypes
 
 from base.libc import libc

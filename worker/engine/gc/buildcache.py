@@ -1,7 +1,5 @@
 """Keeps the build cache within the limits of the setting `builder.gc`."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Sequence

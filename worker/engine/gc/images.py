@@ -2,8 +2,6 @@
 built, loaded or tagged is never removed (`ImageRecord.is_managed`). A spare copy is needed only while the disk
 has room."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Awaitable, Callable, Collection

@@ -1,7 +1,5 @@
 """What garbage collection may remove, and when. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 

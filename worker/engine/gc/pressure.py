@@ -4,8 +4,6 @@ A task that fills the disk usually fails by that, and would keep the space for a
 history. It never runs again. Its container stays, with its log and its volumes.
 """
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections import deque

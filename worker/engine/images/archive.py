@@ -4,8 +4,6 @@ An archive is read once, from front to back. By then every file of the archive i
 Source: v1.24 "Image tarball format"; OCI image-layout spec 1.1.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

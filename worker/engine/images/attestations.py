@@ -2,8 +2,6 @@
 and has a layer for each statement. No engine runs such a manifest, for its platform is unknown. Pure.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -1,8 +1,6 @@
 """Stores what a tag has besides its images: attestations, each predicate a blob, and the original index and manifests.
 The name's record says which blobs these are."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path

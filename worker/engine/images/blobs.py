@@ -5,8 +5,6 @@ way, and renamed last. All blobs of an image are synced to the disk together, be
 start removes blobs without a record. Everything here blocks; callers run it in threads.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import secrets

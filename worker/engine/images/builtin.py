@@ -3,8 +3,6 @@
 Deterministic: the same binary always gives the same image id, on every host of a swarm.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import logging

@@ -5,8 +5,6 @@ Invariant: stored settings have the same types as a container's record, so no im
 Settings travel as objects of JSON, not as `Settings`: an image's id depends on the fields present in its JSON.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any
 

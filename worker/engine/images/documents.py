@@ -3,8 +3,6 @@
 Names of fields may have any case, null stands for an absent field, and a field of another type is refused by its name.
 """
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 import msgspec

@@ -1,7 +1,5 @@
 """The filters of `docker images`. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Reading a file that another thread still writes: a layer is unpacked while its blob arrives."""
 
-from __future__ import annotations
-
 import io
 import os
 import threading

@@ -3,8 +3,6 @@
 Invariant: an ingestion pins each layer and blob before looking for it or writing it, until the ingestion ends.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence

@@ -5,8 +5,6 @@ renamed last; removal renames first. A chain id names a layer together with all 
 ChainID"). Everything here blocks; callers run it in threads.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -5,8 +5,6 @@ the image's configuration. An image that came with an index has its own manifest
 Blocking.
 """
 
-from __future__ import annotations
-
 import tarfile
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ Every file of the archive becomes a blob as it passes, and possible layers are u
 last and tells the files apart. Invariant: files that belong to no image are removed at the end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Manifests and indexes of registries: OCI image spec and Docker schema 2, read alike. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

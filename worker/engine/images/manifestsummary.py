@@ -1,7 +1,5 @@
 """The manifests of an image, one for each of its platforms, as clients of API 1.47 and later list them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ Invariant: every reference and every hold names an existing image; every image's
 stand for several platforms: then one of the images is the name's own, and the others are its companions.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any

@@ -2,8 +2,6 @@
 these, a push and an archive have the same index again, byte for byte. Reads blobs by a given function; no other I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds the image of a reference that matches a requested platform. Pure."""
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument, NotFound
 from worker.engine.images import reference as references
 from worker.engine.images.model import Index, platform_of

@@ -1,7 +1,5 @@
 """Platforms of images, in the images' own words: `linux/amd64`, `linux/arm/v7`. Pure."""
 
-from __future__ import annotations
-
 import platform
 import re
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Invariant: a feed holds at most one pending progress message a layer; all other messages are kept in order.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """POST /images/prune: removes images without a tag, or all unused images; filters spare some."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -85,7 +83,7 @@ class Pruner:
             for text in [str(one) for one in references if not _is_kept(one, used)] if references else [image]:
                 try:
                     gone += await self._store.remove(text)
-                except (Conflict, NotFound):
+                except Conflict, NotFound:
                     continue  # in use by now, or removed with another of its names
         freed = sum(sizes.get(item.deleted, 0) for item in gone if isinstance(item.deleted, str))
         self._store.publish_prune(freed)

@@ -4,8 +4,6 @@ Invariant: a `Reference` is always in normal form (`docker.io/library/busybox:la
 (`busybox:latest`) exists only in responses. Grammar: the distribution reference grammar, followed by v1.24 clients.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 

@@ -5,8 +5,6 @@ image while other names remain. Removing an id removes all names of a single rep
 conflicts only.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

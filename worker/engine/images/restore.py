@@ -1,7 +1,5 @@
 """Reading the records of images at start. A damaged image is left out, and what remains of the image is kept."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections import Counter

@@ -4,8 +4,6 @@ Clients of later versions get another shape (`layout`).
 Layers are written from their blobs, inflated on the way, byte for byte as named by their diff ids. Blocking.
 """
 
-from __future__ import annotations
-
 import hashlib
 import tarfile
 from collections.abc import Container, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The images of an archive, by the names that a client asks for. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.errors import InvalidArgument, NotFound

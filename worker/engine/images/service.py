@@ -1,7 +1,5 @@
 """`ImageService`: the API's operations on the images of this host. Failed and cancelled operations leave nothing."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar

@@ -5,8 +5,6 @@ image and without a running ingestion are garbage, derived from the records, and
 store satisfies `worker.engine.interfaces.Images`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Unpacking the blobs of layers, and removing directories that nothing names any more."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine
@@ -135,7 +133,7 @@ class Unpacker:
             return await self._await_unpacking(
                 self._followers.run(self._layers.unpack_arriving, arriving, digest, diff_id, stop), halt, diff_id
             )
-        except (ShoalError, OSError):
+        except ShoalError, OSError:
             return None
         finally:
             self._following -= 1

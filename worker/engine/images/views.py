@@ -1,7 +1,5 @@
 """Images as seen by users: list, inspect, history. Pure functions over the index (v1.24 section 3.2)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ step has to wait for the disk.
 Invariants: a record is written after its files are on disk, and after the record of its parent image.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable
 
 from worker.engine.database.records import Delete, Put, Records

@@ -1,7 +1,5 @@
 """The entries of Docker's json-file logs, and a reader's selection of them. Pure."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 
@@ -53,7 +51,7 @@ def parse_all(whole: bytes) -> list[LogLine]:
     """Complete lines of a log file; damaged lines are passed over."""
     try:
         return _decoder.decode_lines(whole)
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         lines = (parse_entry(piece) for piece in whole.split(b"\n") if piece)
         return [line for line in lines if line is not None]
 
@@ -62,7 +60,7 @@ def parse_entry(line: bytes) -> LogLine | None:
     """A line of a log file; None for a damaged line."""
     try:
         return _decoder.decode(line)
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         return None
 
 

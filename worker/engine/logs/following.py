@@ -1,7 +1,5 @@
 """Docker's json-file logs during their growth."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable
@@ -43,7 +41,7 @@ async def read_logs(
     pool: Pool | None = None,
     end: tuple[int, int] | None = None,
     pace: int = 0,
-) -> AsyncGenerator[list[LogLine], None]:
+) -> AsyncGenerator[list[LogLine]]:
     """The entries of the log at `path`, oldest first, in lists of many: a log is read at the pace of its lists.
 
     Args:

@@ -5,8 +5,6 @@ container. A line longer than 16 KiB is written in parts, and only the last part
 a UTF-8 character.
 """
 
-from __future__ import annotations
-
 import base64
 import json.encoder
 import os

@@ -5,8 +5,6 @@ finishes this file and goes through the newer files, so no line is missed or rep
 in a thread; a damaged line (after a power loss) is passed over.
 """
 
-from __future__ import annotations
-
 import os
 import zlib
 from collections.abc import Iterator

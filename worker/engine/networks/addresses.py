@@ -1,7 +1,5 @@
 """Chooses and frees a container's addresses on one network."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The network settings of the daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from ipaddress import IPv4Interface
 from pathlib import Path

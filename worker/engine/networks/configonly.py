@@ -1,7 +1,5 @@
 """Networks that only store settings (`ConfigOnly`), and networks that use such settings (`ConfigFrom`). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

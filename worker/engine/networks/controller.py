@@ -1,8 +1,6 @@
 """The facade of networking: satisfies `interfaces.Networks`, backs the /networks endpoints, and receives the managers'
 changes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The dependencies shared by the parts of the network controller."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

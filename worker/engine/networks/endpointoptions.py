@@ -1,7 +1,5 @@
 """Options of a container's endpoint on a network (`DriverOpts`). Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The record of a container's endpoint on a network. Pure but for the allocation of addresses in the catalog."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from ipaddress import IPv4Network
 

@@ -1,7 +1,5 @@
 """The filters of `docker network ls`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from api.errors import InvalidArgument

@@ -4,8 +4,6 @@ IPv4 connections are redirected by rules. IPv6 connections have no way to tasks,
 are IPv4. So they end in the proxy, as do the connections that need a PROXY protocol header.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address

@@ -6,8 +6,6 @@ on the parent's wire. Their packets bypass this host's rules, so ports can't be 
 connection. Error messages are dockerd's.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping
 

@@ -4,8 +4,6 @@ A sandbox's record names everything made for the sandbox in the kernel (namespac
 record can take everything away again.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from api.types.base import Record

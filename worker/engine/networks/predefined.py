@@ -1,7 +1,5 @@
 """The predefined networks: host, none, and the default bridge, which keeps its subnet while containers use it."""
 
-from __future__ import annotations
-
 import logging
 import re
 from ipaddress import (

@@ -1,7 +1,5 @@
 """Sanitizes users' text before it is written to a container's files or to DNS responses. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

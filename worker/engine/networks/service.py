@@ -1,7 +1,5 @@
 """Creates, lists and removes networks for users."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence

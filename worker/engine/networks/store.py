@@ -3,8 +3,6 @@
 No I/O: the controller carries out the decisions of these functions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
@@ -80,7 +78,7 @@ class NetworkStore:
         """As `resolve`, with None in place of its errors."""
         try:
             return self.resolve(ref)
-        except (NotFound, InvalidArgument):
+        except NotFound, InvalidArgument:
             return None
 
     def find_by_name(self, name: str) -> NetworkRecord | None:

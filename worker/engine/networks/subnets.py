@@ -1,7 +1,5 @@
 """Chooses the subnets of a new network: always one for IPv4, and one for IPv6 with `EnableIPv6`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 

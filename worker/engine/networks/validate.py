@@ -1,7 +1,5 @@
 """Checks a container's network settings before anything is allocated. Pure."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

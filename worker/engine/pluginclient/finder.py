@@ -7,8 +7,6 @@ plugin is found again, and a missing plugin is an error with its address, never 
 plugin gets some time to appear: after a start of the host, daemon and plugins come up side by side.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The documented protocol of plugins: requests to a socket or an address, with JSON on both ways."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

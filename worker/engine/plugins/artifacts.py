@@ -4,8 +4,6 @@ Invariant: an artifact is kept as long as a plugin needs it, and collected after
 arrival: arriving artifacts belong to no plugin yet.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`--authorization-plugin`: plugins asked about each request, one after the other."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ Keys are matched in any case, as Go does and as existing plugins rely on. Keys o
 (`Capabilities` and `Devices` at the top) mean the same as those below `Linux`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Annotated, Any

@@ -5,8 +5,6 @@ makes the records true: enabled plugins run (a process from before is taken up),
 without a record are removed. Changes of a plugin take turns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -5,8 +5,6 @@ the process is started again whatever ends it, with growing delays until a stead
 restart, for containers may use them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging
@@ -241,5 +239,5 @@ def _last_words(path: Path) -> str:
     try:
         lines = path.read_bytes().splitlines()
         return str(json.loads(lines[-1])["log"]).strip()[:500]
-    except (OSError, ValueError, LookupError):
+    except OSError, ValueError, LookupError:
         return ""

@@ -1,7 +1,5 @@
 """The record of an installed plugin."""
 
-from __future__ import annotations
-
 from api.types.base import Record
 from worker.engine.database.records import Damaged
 

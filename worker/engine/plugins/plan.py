@@ -1,7 +1,5 @@
 """The plan for running a plugin: the OCI specification of its container and the places of its files. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Sequence
 from pathlib import Path, PurePosixPath

@@ -1,7 +1,5 @@
 """The privileges that a plugin requests, and a user's grant. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 

@@ -5,8 +5,6 @@ Invariant: the host sees the plugin's mounts in its PropagatedMount at once, and
 Nothing is ever removed through a mount.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 With its own directory, neither runtime ever takes the other's processes for remains of a crash.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A plugin's settings: its configuration's defaults, and a user's settings over them, part by part. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TypeVar
 

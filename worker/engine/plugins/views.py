@@ -1,7 +1,5 @@
 """Plugins as seen by clients. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import UNSET

@@ -1,7 +1,5 @@
 """Logging in to registries (Docker "Token Authentication Specification", HTTP basic authentication)."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

@@ -4,8 +4,6 @@
 that asks for one. The files are read again for every session, so a new file needs no restart. Blocking.
 """
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 
@@ -23,7 +21,7 @@ def tls_context(directory: Path, *, verify: bool) -> ssl.SSLContext | bool:
     """
     try:
         files = sorted(directory.iterdir())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return verify and tlsclient.system_context()
     except OSError as error:
         raise InvalidArgument(f"could not read {directory}: {error.strerror}") from error

@@ -5,8 +5,6 @@ registry and to its token service: never to a mirror or after a redirect to anot
 and never from a verified registry down to plain HTTP.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -1,7 +1,5 @@
 """How registries are reached. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Decodes JSON from registries, token services and cache services, which may send anything. Pure."""
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 import msgspec

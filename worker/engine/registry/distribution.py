@@ -1,7 +1,5 @@
 """The registry's image behind a name, without a pull: clients pin the images of services to the digest."""
 
-from __future__ import annotations
-
 import logging
 
 import msgspec

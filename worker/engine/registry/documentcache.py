@@ -1,7 +1,5 @@
 """Keeps manifests and configurations by digest, because registries such as Docker Hub count each GET of a manifest."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -1,8 +1,6 @@
 """The documents that come along with an image of an index, for later pushes and archives; see
 `images.originalindex`."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 A large layer is unpacked while its blob arrives. Nothing uses such a layer before the whole blob has proven its digest.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence

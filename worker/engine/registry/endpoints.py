@@ -1,7 +1,5 @@
 """The endpoints for a repository: mirrors, registries, and whether they may be used without verified TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket
@@ -56,7 +54,7 @@ async def addresses_of(host: str) -> list[Address]:
     try:
         async with asyncio.timeout(_RESOLVE_S):
             address_infos = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError, TimeoutError):
+    except OSError, UnicodeError, TimeoutError:
         return []  # behind a proxy names may mean nothing here
     return [ipaddress.ip_address(str(address[0]).partition("%")[0]) for *_, address in address_infos]
 

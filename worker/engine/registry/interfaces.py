@@ -1,7 +1,5 @@
 """Where blobs and manifests are read and written: a registry, a client's directory, or a cache service."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol, TypeVar

@@ -1,8 +1,6 @@
 """Logging in to a registry: checks credentials, and gets a token in their place if the registry offers any (POST
 /auth)."""
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument, ShoalError, Unauthorized, Upstream
 from api.types.auth import AuthConfig
 from worker.engine.images import reference as references

@@ -3,8 +3,6 @@
 Only a complete image is registered; the files of a failed or cancelled pull are removed. Messages are Docker's.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

@@ -3,8 +3,6 @@
 The manifest goes only after all its parts, so an interrupted push never publishes half an image.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial

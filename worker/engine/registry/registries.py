@@ -1,7 +1,5 @@
 """`Registries`: pulls, pushes, searches and logins for the API, the builder and the swarm's tasks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace

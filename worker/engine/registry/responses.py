@@ -1,7 +1,5 @@
 """Registry responses: bodies, URLs, and errors in Docker's wording."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl
@@ -98,7 +96,7 @@ async def _read_reason(response: aiohttp.ClientResponse, *, may_quote: bool) -> 
             return "", body["details"]
         first = body["errors"][0]
         return str(first.get("code", "")).lower().replace("_", " "), str(first.get("message", ""))
-    except (aiohttp.ClientError, msgspec.DecodeError, LookupError, TypeError, AttributeError):
+    except aiohttp.ClientError, msgspec.DecodeError, LookupError, TypeError, AttributeError:
         message = f"received unexpected HTTP status: {response.status}"
         if may_quote and (excerpt := _make_excerpt(raw)):
             message += f': "{excerpt}"'

@@ -1,7 +1,5 @@
 """Retries requests that an external server has refused temporarily."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

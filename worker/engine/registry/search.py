@@ -1,7 +1,5 @@
 """Searching for images (v1.24 "Search images"): by the search of an index, or in a registry's catalog."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ A key identifies what a step does, and on what files. Files have a key by their 
 often a second one by their content; either of them finds the next step.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

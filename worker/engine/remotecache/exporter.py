@@ -1,7 +1,5 @@
 """Writes build caches (`--cache-to`)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgspec

@@ -3,8 +3,6 @@
 BuildKit's names and settings: both engines find each other's caches.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

@@ -6,8 +6,6 @@ addresses that the service signs for a few minutes.
 Invariant: neither the token nor a signed address is in an error or in the log, and the token goes to the service alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

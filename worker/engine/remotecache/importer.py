@@ -1,7 +1,5 @@
 """Reads build caches (`--cache-from`). Images of a cache are downloaded at once, the layers of its steps on demand."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
 

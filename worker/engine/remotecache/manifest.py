@@ -4,8 +4,6 @@ The artifact has BuildKit's form. Steps are found by their records (`chains.py`)
 the images of whole stages besides, for steps without a key.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """What all containers together may use. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

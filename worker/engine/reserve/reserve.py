@@ -3,8 +3,6 @@
 The limits last until the host reboots, so each start of the daemon sets them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the capacity and the usage of the host, and of cgroups. All functions block."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ Programs that tidy up AppArmor remove profiles without a file in /etc/apparmor.d
 whether its profile is still loaded.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

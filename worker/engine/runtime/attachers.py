@@ -4,8 +4,6 @@ A connection never blocks the monitor: output not yet taken by the peer waits in
 slow connection by `lag` and `stalled_for`.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import time

@@ -6,8 +6,6 @@ kernel's file systems at their usual places, and each further tmpfs in a directo
 the binds, and moves each tmpfs to its destination, by descriptors and in the order of the specification.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any, Final

@@ -7,8 +7,6 @@ Most calls are allowed or refused whatever their arguments. For these a search t
 remains for all other calls.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ crun in an annotation. Beside the annotation stands a stub profile that refuses 
 knowledge of the annotation fails closed.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -4,8 +4,6 @@ A program in it sees only the installed programs and the directories that it is 
 only the system calls of a container without capabilities.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

@@ -1,8 +1,6 @@
 """The capabilities of a container's process: Docker's default set, with the user's additions and removals, within the
 daemon's own bounds. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from api.errors import InvalidArgument

@@ -4,8 +4,6 @@ NVIDIA's hook, which its container toolkit installs, brings the GPUs into a cont
 device, say what a container needs for them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Changes of a container's OCI specification that drivers of devices ask for. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

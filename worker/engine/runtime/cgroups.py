@@ -1,7 +1,5 @@
 """Where the cgroups of a container are, of version 1 or 2."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -6,8 +6,6 @@ a process to be created, and again and again during mounts and wiring: the runti
 writes its own id into its own cgroup, which changes nothing.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import time

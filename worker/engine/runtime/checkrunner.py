@@ -6,8 +6,6 @@ result is of no use after a restart of the daemon. Requests and responses are li
 end). After the daemon has hung up, the runner exits with its last check, so that every check is reaped.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,8 +1,6 @@
 """The daemon's end of the check runner (`checkrunner.py`). It starts with the first health check, and again if it has
 died."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

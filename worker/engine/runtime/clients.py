@@ -4,8 +4,6 @@ A slow attacher holds the process back for a while and loses nothing; an attache
 holds back nobody for long.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Iterator
@@ -68,7 +66,7 @@ class Peers:
         def accept_client(_: int) -> None:
             try:
                 self.add(listener.accept()[0])
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 pass
             except OSError:
                 # Descriptors or memory are short. The listener stays readable, so without a pause this would spin.

@@ -1,7 +1,5 @@
 """How the OCI runtime program is called."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence

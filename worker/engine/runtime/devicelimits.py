@@ -1,8 +1,6 @@
 """Changes the limits of single block devices in a running container's cgroup. OCI runtimes cannot remove one.
 Blocking."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

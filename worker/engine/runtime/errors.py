@@ -5,8 +5,6 @@ message ends with the kernel's own reason. So only the subject is taken from a m
 directory, the container or something else.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 A reader sees the whole file or nothing; with `sync` also after a power cut.
 """
 
-from __future__ import annotations
-
 import os
 
 from base import smallfiles

@@ -6,8 +6,6 @@ there. That is so in all releases of crun 1; other runtimes are called. So is cr
 functions then return False, and have done nothing that disturbs crun.
 """
 
-from __future__ import annotations
-
 import os
 
 ROOT = "/sys/fs/cgroup"

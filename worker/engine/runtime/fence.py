@@ -3,8 +3,6 @@
 The lease is a file with its end on CLOCK_BOOTTIME, which the daemon replaces at each renewal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -5,8 +5,6 @@ purpose: ATTACH (output, and stdin back) or CONTROL (start, resize, the exit). T
 ENDED. The connection that a monitor is forked with is for control, and has no such frame.
 """
 
-from __future__ import annotations
-
 import struct
 
 HEADER = struct.Struct(">BI")

@@ -1,7 +1,5 @@
 """Live control of a container's cgroup by its files, v1 and v2: freeze, thaw, and its processes."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

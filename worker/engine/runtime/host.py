@@ -1,7 +1,5 @@
 """The abilities of this machine and the daemon's own rights: read once at start and passed to the pure spec builder."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import posixpath

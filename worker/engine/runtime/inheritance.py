@@ -5,8 +5,6 @@ A setting that the kernel does not let this process change stays as it is. The O
 the umask for each monitor.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os
@@ -68,7 +66,7 @@ def _raise_limit(limit: int, floor: int) -> None:
     soft, hard = resource.getrlimit(limit)
     try:
         resource.setrlimit(limit, (_higher_limit(soft, floor), _higher_limit(hard, floor)))
-    except (OSError, ValueError):  # a higher hard limit needs CAP_SYS_RESOURCE
+    except OSError, ValueError:  # a higher hard limit needs CAP_SYS_RESOURCE
         resource.setrlimit(limit, (hard, hard))
 
 

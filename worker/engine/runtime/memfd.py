@@ -5,8 +5,6 @@ Started from a sealed copy, they notice the seal and save the second start. Stan
 module.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 

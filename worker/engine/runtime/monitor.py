@@ -6,8 +6,6 @@ every byte of output reaches the log; an attacher who takes nothing is cut off; 
 notified, and safe from a power cut, too, if no daemon can write the end down.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket
@@ -81,7 +79,7 @@ def last_message(log: str) -> str:
         while rest:
             entry, end = _DECODER.raw_decode(rest)
             message, rest = str(entry["msg"]), rest[end:].lstrip()
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         pass
     return message
 

@@ -5,8 +5,6 @@ volume can lead that second lookup to another mount. So the kernel's mount table
 its content. The table cannot show every such case: see docs/design/access.md.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ pipe, and waits for a line from another. It fails without that line, also if the
 created without its mounts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

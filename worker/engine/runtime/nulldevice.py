@@ -7,8 +7,6 @@ The mount has a namespace of its own: there the device's path is /dev/null, and 
 Standard library only, like all of the zygote.
 """
 
-from __future__ import annotations
-
 import _thread
 import contextlib
 import ctypes

@@ -3,8 +3,6 @@
 Standard library only.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import time
@@ -98,7 +96,7 @@ class Oom:
     def _read_number(self, name: str) -> int:
         try:
             return int(smallfiles.read(f"{os.path.dirname(self._path)}/{name}"))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return 0
 
     def _read_kill_count(self, counter: str = "oom_kill") -> int:

@@ -1,7 +1,5 @@
 """The daemon's ends of a monitor's socket: `MonitoredProcess` (control) and `MonitorStream` (an attacher)."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib
@@ -156,7 +154,7 @@ class MonitoredProcess(asyncio.Protocol):
         try:
             fields = Path(f"/proc/{self.pid}/stat").read_bytes().rpartition(b")")[2].split()
             self.kill(0)  # by the pidfd: the pid was still this process's
-        except (OSError, NotFound):
+        except OSError, NotFound:
             return 0
         state, parent, threads = fields[0], int(fields[1]), int(fields[17])
         return parent if state == b"Z" and threads == 1 and not self.ended else 0

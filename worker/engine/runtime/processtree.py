@@ -1,7 +1,5 @@
 """Ends a process together with all that it has started. Standard library only."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -4,8 +4,6 @@ Standard library only. Invariants: no handler is called for a descriptor dropped
 The end of an unclaimed child is remembered until the container's process is known.
 """
 
-from __future__ import annotations
-
 import _signal  # type: ignore[import-not-found]
 import os
 import select

@@ -5,8 +5,6 @@ exec in `<exec-root>/x/<container>.<exec>/`; crun's own below `<exec-root>/crun/
 these exist. Ids are shortened because a unix socket's path ends at 107 bytes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

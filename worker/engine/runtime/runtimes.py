@@ -5,8 +5,6 @@ containers outlive the daemon, and the next daemon may have other runtimes in it
 opened.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping, Sequence

@@ -11,8 +11,6 @@ systemd removes a scope when its last process ends. Every scope is ordered befor
 systemd stops it only after the daemon has stopped the containers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import posixpath
@@ -151,7 +149,7 @@ async def _enter_scope(systemd: dbus.Connection, scope: Scope, pid: int) -> bool
             _favor_monitors(CGROUPS / scope.cgroup.lstrip("/"))
         elif not started:
             await systemd.call(_MANAGER, "AttachProcessesToUnit", "ssau", scope.name, "", [pid])
-    except (OSError, dbus.CallError):
+    except OSError, dbus.CallError:
         if started or await _is_active(systemd, scope):
             raise
         return False

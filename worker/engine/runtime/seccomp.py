@@ -5,8 +5,6 @@ Calls that the host's libseccomp does not know answer ENOSYS, as on an older ker
 but take EPERM for the last word. So does `clone3`, whose flags a filter can't see.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from functools import cache

@@ -4,8 +4,6 @@ Defaults are Docker's: mounts, masked paths, device rules, 14 capabilities, secc
 daemon's own means (`Host`): capabilities beyond its bounding set are left out, rlimits are lowered to its hard limits.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Mapping, Sequence
 from pathlib import Path

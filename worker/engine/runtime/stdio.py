@@ -4,8 +4,6 @@ Invariants: the process's output is forwarded once and in order. Input waits in 
 `full`). An ended descriptor is closed at once.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

@@ -1,8 +1,6 @@
 """The user of a process: `HostConfig`-style `user[:group]`, looked up in the image's own passwd and group files. Pure;
 the caller reads these files safely (inside the root)."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 

@@ -5,8 +5,6 @@ Python writes to a function's bytecode and to its caches during the first calls.
 copies a page. The warm-up leaves no file, descriptor, child or signal handler behind.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import json

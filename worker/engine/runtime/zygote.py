@@ -7,8 +7,6 @@ containers. SCRATCH.PID is the directory of the warm-up. The zygote ends with th
 library only, so a forked monitor stays small.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import resource

@@ -1,7 +1,5 @@
 """The daemon's end of the zygote: starts the zygote, hands over monitor plans, replaces a dead zygote."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

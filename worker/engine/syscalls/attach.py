@@ -4,8 +4,6 @@ A bind is cloned from its source, gets its flags while it is attached nowhere, a
 its destination, which is resolved inside the container's root.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

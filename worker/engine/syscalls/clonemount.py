@@ -5,8 +5,6 @@ The mount is cloned in its own namespace and attached in the other. Paths are lo
 path can mean an entry of the host.
 """
 
-from __future__ import annotations
-
 import os
 
 from base.libc import check, libc, syscall

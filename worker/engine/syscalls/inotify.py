@@ -4,8 +4,6 @@ The descriptor is open only while a directory is watched. If the kernel has no m
 (`fs.inotify.max_user_instances`), `watch` says so, and its user looks again and again instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Kernel modules that are not loaded on demand."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -7,8 +7,6 @@ plugins are visible only there. Without monitors it joins the HTTP proxy, whose 
 hosts with pure v1 or v2 cgroups nothing is done.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 
@@ -67,7 +65,7 @@ def _live_monitor(exec_root: Path) -> int | None:
             command = Path(f"/proc/{pid}/cmdline").read_bytes()
             if b"zygote.py" in command and os.stat(f"/proc/{pid}/ns/mnt").st_ino != ours:
                 return pid
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue  # the monitor has ended
     return None
 
@@ -78,7 +76,7 @@ def _live_proxy(exec_root: Path) -> int | None:
         pid = int((exec_root / PROXY_PID).read_text())
         is_ours = os.fsencode(exec_root / PROXY_CONFIG) in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         shared = [os.path.samefile(f"/proc/{pid}/ns/{kind}", f"/proc/self/ns/{kind}") for kind in ("pid", "mnt")]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return pid if is_ours and shared == [True, False] else None
 

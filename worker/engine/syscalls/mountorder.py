@@ -1,8 +1,6 @@
 """The order of a container's mounts. The container and the view for `docker cp` must use the same one, or a copy goes
 to a volume that the container does not see at that path."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -14,8 +14,6 @@ A mount replaces a link that crun has made in /dev, so a file can be bound over 
 nothing in a directory of the host's root (`userns.acting_as_root_in`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -3,8 +3,6 @@
 Every function raises OSError with the path in its text. Nothing here follows a policy; the caller chooses the paths.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -5,8 +5,6 @@ whether the container runs or not. No process lives in the view, which lasts as 
 by processes of the container are not seen, and no path leads out, because there is nothing else.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path
@@ -86,7 +84,7 @@ def _attach_graft(top: int, graft: Graft) -> tuple[int, int] | None:
     """(device, inode) of the mount; None if nothing was mounted."""
     try:
         target = open_in_root(top, graft.target, os.O_PATH)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     with closing_fd(target):
         flags = _OPEN_TREE_CLONE | _OPEN_TREE_CLOEXEC | _AT_RECURSIVE

@@ -4,8 +4,6 @@ Invariant: no thread of a pool ever changes namespace. A fresh thread ends with 
 namespace can't leave a worker in the wrong namespace.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 from collections.abc import Callable, Iterable

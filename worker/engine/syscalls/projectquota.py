@@ -3,8 +3,6 @@
 A directory has a project ID, and passes it on to new files. The file system counts blocks by that ID.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

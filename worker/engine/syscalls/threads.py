@@ -1,7 +1,5 @@
 """Threads for system calls that change the calling thread for good, such as entering a namespace."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import TypeVar

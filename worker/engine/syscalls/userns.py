@@ -4,8 +4,6 @@ No thread of the daemon can enter a user namespace: the kernel allows this only 
 operation inside a namespace starts a small program, and a mount keeps the result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

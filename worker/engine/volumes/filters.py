@@ -1,7 +1,5 @@
 """The filters of `docker volume ls`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from api.wire.filters import boolean_filter, matches_labels, matches_text, unknown_filter_error

@@ -4,8 +4,6 @@ blocks.
 Invariant: existing data is never dropped, and removal never walks into a mount.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import logging

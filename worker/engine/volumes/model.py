@@ -1,7 +1,5 @@
 """The record of a volume."""
 
-from __future__ import annotations
-
 from api.types.base import Record
 from api.types.volume import ANONYMOUS
 from api.types.volumeidentity import Claim, VolumeIdentity

@@ -1,7 +1,5 @@
 """Pure rules of the local volume driver: possible names and options, and the mount from the options."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 

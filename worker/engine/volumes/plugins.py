@@ -1,7 +1,5 @@
 """Volume drivers outside the daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The selection of `POST /volumes/prune`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Remembers which of the swarm's volumes a user has removed. A volume that is gone without such a record was lost."""
 
-from __future__ import annotations
-
 from api.types.base import Record
 from api.types.volumeidentity import OLD_COPY_LABEL, VolumeIdentity
 from worker.engine.database.records import Delete, Put, Records

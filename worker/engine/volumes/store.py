@@ -5,8 +5,6 @@ mount from a volume's options exists exactly while the volume is in use. A hangi
 every volume has its own lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -572,7 +570,7 @@ class VolumeStore:
             size = await self._measure_size(record)
             try:
                 await self.remove(record.name, keep_claimed=True)
-            except (Conflict, NotFound):
+            except Conflict, NotFound:
                 continue  # used or removed meanwhile
             gone.append(record.name)
             freed += max(size, 0)

@@ -1,7 +1,5 @@
 """Volumes in responses of the API. Pure."""
 
-from __future__ import annotations
-
 from api.types.volume import Volume
 from worker.engine.volumes.plugins import Known
 

@@ -1,7 +1,5 @@
 """Transfers the blocks in which a large file differs. Blocks of zeros become holes."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

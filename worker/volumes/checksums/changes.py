@@ -7,8 +7,6 @@ hold a link to an unchanged file. All entries from a release before 0.5.0 differ
 attributes.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator
 

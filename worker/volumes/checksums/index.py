@@ -3,8 +3,6 @@
 Indexes are read as streams and joined by their order, so memory does not grow with the number of files.
 """
 
-from __future__ import annotations
-
 import stat
 import struct
 import time

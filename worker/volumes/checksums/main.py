@@ -1,7 +1,5 @@
 """The helper's commands: `COMMAND NAME=NUMBER…`. Files are passed as descriptors."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -1,7 +1,5 @@
 """Makes the index of the tree below the root directory. A file is read unless its stamp shows that it is unchanged."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

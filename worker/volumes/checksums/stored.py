@@ -1,7 +1,5 @@
 """Indexes in this node's own files. Rows are stored in batches, which load much faster than single records."""
 
-from __future__ import annotations
-
 import marshal
 import struct
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 rsync then only creates what is missing and sets attributes, so it need not decide whether a file has changed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

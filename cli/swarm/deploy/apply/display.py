@@ -1,7 +1,5 @@
 """The lines that show how far a deployment is."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.rules.rollout.decide import WORKER_S

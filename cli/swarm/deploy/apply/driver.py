@@ -1,7 +1,5 @@
 """The loop of a deployment: it observes, asks `decide`, and acts. The client and the leader both run it."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Adds to the reasons of a failure what the tasks show: an error, the last health check, and the end of the output."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
@@ -144,6 +142,6 @@ def _read_log(client: Client, task: TaskView) -> list[Line]:
         data = client.request("GET", f"/tasks/{task.id}/logs", stdout=1, stderr=1, tail=LOG_LINES)
         if not task.spec["ContainerSpec"].get("TTY"):
             data = b"".join(piece for _, piece in Deframer().receive_data(data))
-    except (ShoalError, ValueError):
+    except ShoalError, ValueError:
         return []
     return [Line(LOG_PREFIX, line, is_log=True) for line in data.decode(errors="replace").splitlines()]

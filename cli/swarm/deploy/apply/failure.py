@@ -1,7 +1,5 @@
 """The lines of a failure as an error for the user, and as the record in its revision. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from api.errors import InvalidArgument, ShoalError

@@ -4,8 +4,6 @@ A node holds a task back until its own writers have ended, but it does not see o
 same shared storage, and does not know whether a failed update brings a writer back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """What an interrupted deployment has left, so that the next `--atomic` does not restore that mixture. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """A client that has lost its lock to the leader, as after a laptop's sleep, only reads the leader's verdict."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.client.client import Client

@@ -1,7 +1,5 @@
 """Says which version each service has after a failure or Ctrl-C, and how to go on from there."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -37,7 +35,7 @@ def describe_interruption(client: Client, rollout: Rollout, *, has_takeover: boo
     plan, stack = rollout.plan, rollout.plan.stack.name
     try:
         updated = find_updated(client, rollout)
-    except (ShoalError, KeyboardInterrupt):
+    except ShoalError, KeyboardInterrupt:
         updated = []
     unsent = [name for name in rollout.list_unsent() if name not in updated]
     # A request that was under way can still take effect.

@@ -1,7 +1,5 @@
 """Begins the changes of a plan in the swarm."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Tries the URLs and the published ports of services."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence

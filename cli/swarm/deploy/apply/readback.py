@@ -1,7 +1,5 @@
 """Compares a deployment's specs with the stored ones, which other commands may change at any time. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Restores the services that have to return after a deployment has failed."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection
 

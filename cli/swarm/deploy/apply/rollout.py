@@ -1,7 +1,5 @@
 """Makes the changes of a plan, each service once its dependencies are ready, and reads how far the services are."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ A deployment does not wait for its last old task to stop. So it looks at the las
 of the update before it.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterable
 from typing import Final

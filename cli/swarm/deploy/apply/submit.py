@@ -1,7 +1,5 @@
 """Creates or updates one service of a plan, also if responses are lost or other commands change it."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Callable, Sequence
@@ -213,7 +211,7 @@ class Submitter:
             try:
                 call_with_retries(partial(self._send, update))
                 return
-            except (NotFound, Unavailable, Explained):
+            except NotFound, Unavailable, Explained:
                 raise
             except ShoalError as error:
                 if tries == TRIES or not isinstance(error, OutOfSequence):
@@ -235,7 +233,7 @@ class Submitter:
         path, version = f"/services/{view.id}/update", view.version.index
         try:
             self._client.request("POST", path, spec, update.headers, version=version, localImage=update.built)
-        except (Unavailable, Internal):
+        except Unavailable, Internal:
             update.may_be_stored = True
             raise
         except ShoalError:

@@ -1,7 +1,5 @@
 """The last lines of a deployment: the data's nodes, each URL with its response and certificate, and the ports."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """The terms by which a plan is judged, as `api.rules.rollout.decide` needs them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import msgspec

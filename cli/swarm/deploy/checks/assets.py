@@ -1,7 +1,5 @@
 """Checks the label `shoal.assets`: whether the image has its directories."""
 
-from __future__ import annotations
-
 from api.errors import Forbidden, NotFound
 from api.rules.labels.staticfiles import directories_of
 from api.types.image import MissingDirectories

@@ -4,8 +4,6 @@ A warning needs evidence in the file or the swarm; the general differences are i
 Each difference is told once, by the deployment that introduces it, so that an everyday deployment stays quiet.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ Earlier releases had none of them. So that an unchanged file changes nothing, ea
 when a deployment replaces its tasks, or changes what the default is about.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 

@@ -1,8 +1,6 @@
 """Lets a stack's certificate learn all the grants that its file lacks at once, and before the build. Tells an
 administrator which grants such certificates will lack."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a Compose file assumes about its host's network: that it is this host's, and that a subnet is free there."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from ipaddress import ip_interface, ip_network
 from typing import Final

@@ -4,8 +4,6 @@ A service keeps the digest of its tag, because an update that nobody has asked f
 pushes `latest` and deploys expects the new image, and must not read only that the stack is deployed.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterable

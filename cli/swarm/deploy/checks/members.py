@@ -4,8 +4,6 @@ Without one, a member counts as current as soon as its process has started. An u
 members that have the data, before the new one has copied it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 

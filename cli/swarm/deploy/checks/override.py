@@ -4,8 +4,6 @@ Compose merges `compose.override.yaml` by itself. One that git ignores usually h
 on this machine. On the manager it has the settings of that host, so there it is merged as under Compose.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 

@@ -4,8 +4,6 @@
 before release 0.6.0 has made its last deployment. They cannot see a variable that has a default.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Finds published ports that would take the connections of a host's own program, such as those of SSH."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 

@@ -1,7 +1,5 @@
 """Stops a deployment whose variables have gone missing, or were never set. `variables.py` has the rules."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ The values alone cannot show that: `${PASSWORD:-admin}` gives a valid file eithe
 variables were set, and by which file.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Compares a stack with the swarm, and has the manager check all changes before the first one is made."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from functools import partial

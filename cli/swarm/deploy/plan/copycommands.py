@@ -1,7 +1,5 @@
 """The commands with which a user finishes a refused edit with the data. Pure."""
 
-from __future__ import annotations
-
 import csv
 import io
 import posixpath

@@ -4,8 +4,6 @@ Without a count in the file, a service keeps the one that it was scaled to. A re
 start with a single replica under the load of several.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Asks the managers what a deployment does to the data of a stack, and orders the rollout by their response."""
 
-from __future__ import annotations
-
 import argparse
 import shlex
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 A user who was removed from the file must not regain access because a release is rolled back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from api.rules.labels import accesscontrol

@@ -1,7 +1,5 @@
 """What a deployment changes, and in which order. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Makes and prints the plan of a deployment, a rollback, or the restore after a failure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace

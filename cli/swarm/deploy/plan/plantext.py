@@ -1,7 +1,5 @@
 """The lines of a plan that no comparison of specs gives: what a new service is, and which update is an outage. Pure."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ The proxy asks a login service for as long as a task that was deployed behind it
 it. The others may go first, but the plan keeps those until the end that can run beside the new ones (`replacement.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 

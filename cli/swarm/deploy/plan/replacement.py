@@ -1,7 +1,5 @@
 """Whether a service that is to be removed can run until the new ones are healthy. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A rollback restores programs and settings, and leaves data alone: it runs no job
 volumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 

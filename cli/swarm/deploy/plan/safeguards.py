@@ -1,8 +1,6 @@
 """Applies the rule of `api.rules.stacks.rollbacks` to a whole stack, in which routes and data can move between
 services. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from api.rules.labels import accesscontrol, backuplabels, httplabels

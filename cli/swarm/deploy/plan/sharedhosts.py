@@ -1,7 +1,5 @@
 """What a plan says about host names that other stacks have too. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Stored specs as a stack to deploy, for the commands that have no Compose file. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from graphlib import CycleError, TopologicalSorter
 

@@ -3,8 +3,6 @@
 A stopped service only gets its new spec. Nothing shows whether that works, and the start may still roll it back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from api.types.dataplan import Handover

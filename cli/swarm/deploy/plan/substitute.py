@@ -4,8 +4,6 @@ A new service with a host's directory or network runs on the manager of its depl
 context's manager, which has that directory and gets the traffic of their DNS names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

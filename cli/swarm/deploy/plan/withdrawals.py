@@ -3,8 +3,6 @@
 No alert follows such a change, because nothing is left to be checked. So the deployment itself has to say it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 

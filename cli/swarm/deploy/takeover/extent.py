@@ -1,7 +1,5 @@
 """How far an abandoned deployment has come with each service. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 import msgspec

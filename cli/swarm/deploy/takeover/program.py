@@ -1,7 +1,5 @@
 """The process that the leader starts for a deployment whose client has gone. Its input is a `Takeover` as JSON."""
 
-from __future__ import annotations
-
 import sys
 
 from api.types.takeover import Takeover

@@ -1,7 +1,5 @@
 """Rebuilds what the client of an abandoned deployment had in its memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 

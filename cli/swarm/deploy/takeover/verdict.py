@@ -1,7 +1,5 @@
 """Waits for the services that an abandoned deployment has sent, tries the addresses, and records the result."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Sequence
 from functools import partial

@@ -1,8 +1,6 @@
 """Gives names to anonymous volumes and to those of an image's `VOLUME`. Compose passes them on to the next container,
 while a swarm gives each task new ones."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import posixpath

@@ -4,8 +4,6 @@ Another build can take an image's own name at any time. So the IDs are read from
 others: a later update of a service would roll out what its name stands for.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

@@ -1,7 +1,5 @@
 """A service's keys that describe its containers, as a ContainerSpec and `shoal.run.*` labels. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

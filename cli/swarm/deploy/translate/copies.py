@@ -1,7 +1,5 @@
 """Reads the files and directories of a project that travel to the nodes as configs and secrets."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Changes of a spec that wait until something else replaces the tasks, so that an unchanged file restarts nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from collections.abc import Callable, Iterator, Mapping

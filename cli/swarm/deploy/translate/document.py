@@ -1,7 +1,5 @@
 """Reads the output of `docker compose config`, and tracks which keys were read, so none is dropped silently. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -64,7 +62,7 @@ class Section:
     def get_number(self, key: str, default: float = 0) -> float:
         try:
             return float(self.get(key, default))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise self.invalid_key_error(key, "it must be a number") from None
 
     def get_integer(self, key: str, default: int = 0) -> int:

@@ -1,7 +1,5 @@
 """Secrets and configs. Their data cannot change, so each name ends with a version made from the data. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -1,7 +1,5 @@
 """Chooses the exact image of each service, so that all its tasks run the same one."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """What a deployment learns about images from the manager and from registries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """A service's `volumes`, `tmpfs` and `shm_size` as mounts, secrets and configs. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator
 from pathlib import PurePosixPath

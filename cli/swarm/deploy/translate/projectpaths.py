@@ -1,7 +1,5 @@
 """Looks at a project's paths on this machine, and asks the swarm what `projectvolumes.py` needs to know about them."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ A node cannot mount a directory of another machine. If the directory has no file
 name follows from the path within the project, so every machine finds it again, and no record is needed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 import re

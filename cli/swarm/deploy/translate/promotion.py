@@ -1,7 +1,5 @@
 """`shoal deploy --images-from`: gives each service the image that the same service of another stack runs."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

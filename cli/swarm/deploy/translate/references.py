@@ -1,7 +1,5 @@
 """Resolves the names in a service's labels within its stack, as the names under `secrets` and `configs` are. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One service of a Compose file as a service spec. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

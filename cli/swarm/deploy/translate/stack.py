@@ -1,7 +1,5 @@
 """The output of `docker compose config` as a stack. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any

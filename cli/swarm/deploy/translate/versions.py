@@ -1,7 +1,5 @@
 """Asks the manager for what the names of secrets and configs are made from."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from api.client.client import Client

@@ -1,7 +1,5 @@
 """The checkout of a stack with stored values: which of its files are read, and what stands in for the others."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -4,8 +4,6 @@ No client can read a copied directory back, because it is a secret. So the manag
 and each deployment records which of its files git did not track.
 """
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 from collections.abc import Iterator, Mapping

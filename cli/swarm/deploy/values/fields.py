@@ -1,7 +1,5 @@
 """Reads and replaces the texts of a spec that stored values can go into. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

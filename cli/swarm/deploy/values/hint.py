@@ -1,7 +1,5 @@
 """Tells a user once that the swarm can store the private files which a deployment reads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ With a Compose file in a subdirectory, that client read the private files above 
 stored. So a user could rotate a key only there, and the stored one may be revoked.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path

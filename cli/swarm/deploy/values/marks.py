@@ -1,7 +1,5 @@
 """Unique words that stand for values while Compose reads a project. Pure."""
 
-from __future__ import annotations
-
 import re
 
 from api.types.values import Part

@@ -4,8 +4,6 @@ Compose has no option for that, and fails without a service's env file. So it re
 paths. Only the directories above a replaced file are real there, and every other entry is a link to the original.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import tempfile

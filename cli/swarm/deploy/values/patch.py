@@ -3,8 +3,6 @@
 A word of a command must have one of the stored versions, because its position alone says too little.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec

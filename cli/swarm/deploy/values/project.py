@@ -8,8 +8,6 @@ The file in memory has no other variables, because Compose 2.26 exports all of t
 none: it reads the merged file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Reads the project of a stack with stored values, and refuses what would change a value by accident."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path

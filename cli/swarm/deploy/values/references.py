@@ -1,7 +1,5 @@
 """The references to variables in a Compose file, each with the key that it stands in. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final

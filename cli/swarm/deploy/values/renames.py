@@ -4,8 +4,6 @@ A value is known by its file's path. After a rename, a service would lose the st
 local copy. Only the user knows whether both names mean one file, so nothing is moved here.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from difflib import SequenceMatcher

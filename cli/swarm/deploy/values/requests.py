@@ -1,7 +1,5 @@
 """Reads and writes a stack's values through the API."""
 
-from __future__ import annotations
-
 import shlex
 
 from api.client.client import Client

@@ -1,7 +1,5 @@
 """Stores the earlier values again after `shoal env set` has failed."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Which values a rollback returns, and which fields a deployment must not overwrite. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

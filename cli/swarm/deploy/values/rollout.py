@@ -1,7 +1,5 @@
 """What `shoal env set` and `shoal rollback` need from the swarm to put values into specs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from functools import partial

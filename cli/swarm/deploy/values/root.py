@@ -1,7 +1,5 @@
 """Finds the project's root: the directory to which the stored paths are relative. All commands use this rule."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

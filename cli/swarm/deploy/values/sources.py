@@ -4,8 +4,6 @@ Compose cannot tell: it fails without a service's env file, and its output names
 and `extends` by itself. It may find more than Compose uses, such as the env file of a service in another profile.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The values of one stack, as a client has read them. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from datetime import datetime

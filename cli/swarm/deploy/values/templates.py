@@ -1,7 +1,5 @@
 """Fills the parts of a use with values, as Compose would. Pure."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Collection, Sequence

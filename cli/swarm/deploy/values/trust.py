@@ -7,8 +7,6 @@ from a certificate's value, or that any client has read one of its own files bec
 - In an administrator's command, it changes only what every certificate may change, unless the service already has it.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -6,8 +6,6 @@ with the real values gives the real field. A value that fails this, or that goes
 A variable that goes anywhere else keeps its real value in the second run, because a mark is no valid port or path.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property

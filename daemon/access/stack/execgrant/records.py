@@ -1,7 +1,5 @@
 """What the grant lets a client read: its stack's access log and timeline, and the output of `shoal run`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from aiohttp import web

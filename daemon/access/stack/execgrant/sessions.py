@@ -1,7 +1,5 @@
 """What a use of the grant needs, and its end when an administrator removes one of those grants."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

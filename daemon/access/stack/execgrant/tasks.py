@@ -1,7 +1,5 @@
 """Commands in a task, and connections to its ports: `shoal exec`, `run` and `forward`."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

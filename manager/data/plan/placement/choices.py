@@ -1,7 +1,5 @@
 """The locations that a plan has chosen so far, and the facts that all its steps read. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

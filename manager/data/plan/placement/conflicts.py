@@ -4,8 +4,6 @@ A flag allows only what it names. So it must name each place that a service woul
 services to share a volume while their own data keeps them on different nodes.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 

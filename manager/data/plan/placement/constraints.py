@@ -1,7 +1,5 @@
 """Decides about constraints that exclude the node with a service's data. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.rules.specs.specparts import constraints_of, with_constraints

@@ -1,7 +1,5 @@
 """A global service has no home and no location, so only its constraints keep it with its data. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.rules.specs.specparts import constraints_of

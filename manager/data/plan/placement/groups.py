@@ -1,7 +1,5 @@
 """Chooses one node for the services that share volumes, and for each service with directories. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 

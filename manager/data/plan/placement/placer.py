@@ -12,8 +12,6 @@ The steps run in the order of `assign_nodes`. The first location that a service 
 constraints that exclude its node, and a directory that the service reads, which only one node has.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.rules.specs.specparts import constraints_of, image_and_build

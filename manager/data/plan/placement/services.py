@@ -1,7 +1,5 @@
 """The locations that one service needs by itself: for what it reads, for its replicas, and for bind mounts. Pure."""
 
-from __future__ import annotations
-
 from api.rules.specs.specparts import constraints_of
 from api.types.labels import VOLUMES
 from api.types.mountsharing import TIME_ZONE_FILES, volumes_of_all_replicas

@@ -1,8 +1,6 @@
 """`python -m tests.differential.generator.framing [--seed N] [--minutes M]`: prints each difference that is not
 accepted, and exits with 1 if there was one."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """The differences that are meant, each with its reason. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

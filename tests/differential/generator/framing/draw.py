@@ -1,7 +1,5 @@
 """Draws requests, each with a version of the API, a framing and a timing. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from random import Random
 from typing import Literal

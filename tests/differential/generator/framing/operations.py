@@ -3,8 +3,6 @@
 `$EXEC` stands for a new exec, and `$DIGEST` for the digest of the registry's image.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import json

@@ -1,7 +1,5 @@
 """Sends each request to both engines, and compares the responses and the states after it."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

@@ -1,7 +1,5 @@
 """The objects that each sequence of requests starts with, and what has become of them."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

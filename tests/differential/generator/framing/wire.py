@@ -1,7 +1,5 @@
 """Writes a request in its framing, and reads the response."""
 
-from __future__ import annotations
-
 import http.client
 import io
 import socket

@@ -1,7 +1,5 @@
 """Where the two engines differ on purpose in generated sequences: each entry with its reason, as narrow as can be."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Conditions for accepted differences: each checks what an entry's reason states and its patterns cannot. Pure."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import Counter
@@ -256,7 +254,7 @@ def as_inspected(found: Difference) -> bool:
     for key in [*(key for key, *_ in found.path[3:]), found.place.rpartition("/")[2]]:
         try:
             inspected = inspected[int(key) if isinstance(inspected, list) else key]
-        except (LookupError, TypeError, ValueError):
+        except LookupError, TypeError, ValueError:
             return False
     return bool(inspected == values(found)[0])
 

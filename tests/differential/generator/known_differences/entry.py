@@ -1,7 +1,5 @@
 """An entry in the lists of accepted differences. It can't be made without a condition."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass

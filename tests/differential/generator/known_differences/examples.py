@@ -1,7 +1,5 @@
 """The sequences of examples.txt."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

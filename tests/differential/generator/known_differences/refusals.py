@@ -3,8 +3,6 @@
 A refusal is accepted only for the input that its reason names. The same words for valid input are a fault.
 """
 
-from __future__ import annotations
-
 from tests.differential.generator.known_differences.conditions import (
     command_has,
     earlier,

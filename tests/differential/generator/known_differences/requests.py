@@ -1,8 +1,6 @@
 """Where the two engines differ on purpose if a program sends requests itself. The docker CLI fills in more fields, and
 checks them: its own sequences are not excused by this list."""
 
-from __future__ import annotations
-
 from tests.differential.generator.known_differences import conditions
 from tests.differential.generator.known_differences.conditions import command_has, earlier
 from tests.differential.generator.known_differences.entry import EXACT, KnownDifference

@@ -1,7 +1,5 @@
 """`python -m tests.differential.generator.mounts --seed 1000 --count 200`: prints the cases that differ. Needs root."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -1,7 +1,5 @@
 """Intended differences. Each function has the condition for one, and its docstring is the reason."""
 
-from __future__ import annotations
-
 from tests.differential.generator.mounts.cases import PARENT_OF_DATA_ROOT, Case
 from tests.differential.generator.mounts.judge import Difference
 

@@ -1,7 +1,5 @@
 """What a case is, and how a seed draws one. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 import random
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Runs cases on the engines, one after the other, and reports the differences that are not accepted."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path

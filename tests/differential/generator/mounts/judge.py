@@ -9,8 +9,6 @@ dockerd and 0.5.0 do not always agree, so the rules are:
 `find_faults` needs no other engine, so it also covers the cases that only this checkout starts.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tests.differential.generator.mounts.cases import Case

@@ -1,7 +1,5 @@
 """Runs cases on one engine, and notes what the container sees and can write, and what is left on the host."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

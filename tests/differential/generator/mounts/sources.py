@@ -1,7 +1,5 @@
 """Makes the image, and the sources of a case on a lab host."""
 
-from __future__ import annotations
-
 import functools
 import io
 import json

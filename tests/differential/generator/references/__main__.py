@@ -3,8 +3,6 @@
 Each new kind of difference is printed with its requests. Exit status 1 if there was one.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

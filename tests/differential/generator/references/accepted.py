@@ -1,7 +1,5 @@
 """Where the two engines differ on purpose. A status has the text of its error after it."""
 
-from __future__ import annotations
-
 import re
 
 from tests.differential.compare import Difference

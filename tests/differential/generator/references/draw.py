@@ -1,7 +1,5 @@
 """Draws a sequence of requests from a seed. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Plays a sequence on one engine, and compares what two engines made of it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

@@ -1,7 +1,5 @@
 """References in a sequence, such as `<network n1 short>`. Each engine fills them in with its own IDs. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 

@@ -4,8 +4,6 @@ Each new kind of difference is printed with the commands that show it; `--cut` f
 was one. Ctrl-C ends the search after the sequences that are being played.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import signal

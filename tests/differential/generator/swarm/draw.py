@@ -3,8 +3,6 @@
 Programs that fail are started a few times at most, and all delays are short: so each command comes to a rest soon.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from dataclasses import dataclass, field

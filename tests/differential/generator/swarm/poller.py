@@ -1,7 +1,5 @@
 """An engine's services and tasks, listed once for all sequences that wait for theirs."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Plays sequences on two swarms of a node each, and says what they differ in."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Knows from what an engine answers whether its swarm has done what it was asked for. Pure."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Regular expressions for a task as a difference prints it, by the task's state."""
 
-from __future__ import annotations
-
 GIVEN_UP = r"{'Err': (?!None)[^{}]*(?:{}[^{}]*)?'State': '(?:failed|rejected)'[^{}]*(?:{}[^{}]*)?'wanted': 'shutdown'}"
 RUN = r"{[^{}]*'JobIteration': {[^{}]*}[^{}]*(?:{}[^{}]*)?}"
 ENDED = r"{'Err': None[^{}]*'State': 'complete'[^{}]*(?:{}[^{}]*)?}"

@@ -1,7 +1,5 @@
 """What a swarm has after a sequence, and what its tasks see, as one JSON value without addresses."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Compose files drawn from a seed, for `docker stack deploy`. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass

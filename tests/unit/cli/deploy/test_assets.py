@@ -1,7 +1,5 @@
 """The plan's check of the directories in `shoal.assets`."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Registry logins, the choice of a daemon, and the spec of a one-off task."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

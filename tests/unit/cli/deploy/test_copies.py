@@ -1,7 +1,5 @@
 """Files and directories of a project as data for the nodes."""
 
-from __future__ import annotations
-
 import gzip
 import os
 from pathlib import Path

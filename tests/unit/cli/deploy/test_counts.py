@@ -1,7 +1,5 @@
 """A renamed service keeps the count to which it was scaled."""
 
-from __future__ import annotations
-
 import pytest
 
 from cli.swarm.deploy.plan import counts

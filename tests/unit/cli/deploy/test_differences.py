@@ -1,7 +1,5 @@
 """The plan says how a stack differs from Compose, and refuses what cannot work."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

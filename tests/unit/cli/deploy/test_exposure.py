@@ -1,7 +1,5 @@
 """A service is no more exposed than its file says, and an unchanged one stays as it runs."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

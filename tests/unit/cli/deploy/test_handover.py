@@ -1,7 +1,5 @@
 """A deployment waits for the writers of a removed service, and a restore or an adoption for its task."""
 
-from __future__ import annotations
-
 import argparse
 
 import msgspec

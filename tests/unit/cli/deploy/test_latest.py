@@ -1,7 +1,5 @@
 """The look-up of `latest` never holds a deployment up."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import nullcontext
 from types import SimpleNamespace

@@ -1,8 +1,6 @@
 """Generated layouts and edits with real git, and without Compose or a daemon: each private file that a clone's Compose
 file names leads to its stored values, once the printed advice is followed."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

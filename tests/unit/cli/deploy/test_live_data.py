@@ -1,7 +1,5 @@
 """Which one-off commands may write to the data of a service that runs."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """A deployment whose requests or responses are lost as in an election, while other commands change its services."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

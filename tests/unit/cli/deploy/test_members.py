@@ -1,7 +1,5 @@
 """A replicated service gets no new members without a health check."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

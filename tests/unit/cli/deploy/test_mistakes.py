@@ -1,7 +1,5 @@
 """A deployment stops at a mistake that it can see, and ends with the state of each URL."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The plan says what a new service is, where it runs, and which update takes a site down."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

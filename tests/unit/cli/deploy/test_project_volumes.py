@@ -1,7 +1,5 @@
 """A project's directory without files becomes a volume of the stack, and stays one."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,7 +1,5 @@
 """Which revision a rollback chooses, and what it deploys."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

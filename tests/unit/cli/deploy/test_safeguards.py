@@ -1,7 +1,5 @@
 """What a rollback of a stack keeps, and what its plan says about other stacks' host names."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

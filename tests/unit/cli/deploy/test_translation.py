@@ -1,7 +1,5 @@
 """From the output of `docker compose config` to specs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The values of an interrupted `shoal env set` go back only if no service has them any more."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.types.stacks import LockView, Origin, Result, RevisionView, StackHistory

@@ -1,7 +1,5 @@
 """Which failed look-ups of an image's volumes stop a deployment."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Putting stored values into specs without the project, and what a rollback returns."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.types.stacks import Origin, Result, RevisionView

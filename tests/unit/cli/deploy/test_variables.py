@@ -1,7 +1,5 @@
 """A deployment compares the variables of its file with those that the last one has recorded."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.types.stacks import SetVariable

@@ -1,7 +1,5 @@
 """What a deployment takes away, and which services return after it has broken an address."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

@@ -1,7 +1,5 @@
 """The versions in the names of secrets and configs."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

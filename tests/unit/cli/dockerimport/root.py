@@ -1,7 +1,5 @@
 """A small data root, written as dockerd writes it."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """A plan carried out, on an engine that keeps things in memory and volumes in a directory."""
 
-from __future__ import annotations
-
 import errno
 import io
 import itertools

@@ -1,7 +1,5 @@
 """dockerd's key-value files, read without their program."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.errors import InvalidArgument

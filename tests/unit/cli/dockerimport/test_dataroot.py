@@ -1,7 +1,5 @@
 """What is read of a data root, and what is told of what can't be."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Layers that dockerd took apart, put together again."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

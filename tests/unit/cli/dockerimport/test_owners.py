@@ -1,7 +1,5 @@
 """Ids that stand for those of containers, and what they become."""
 
-from __future__ import annotations
-
 import pytest
 
 from cli.host.dockerimport.owners import make_owner_mapper, root_of

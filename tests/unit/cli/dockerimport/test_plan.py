@@ -1,7 +1,5 @@
 """What comes over, and as which wish."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

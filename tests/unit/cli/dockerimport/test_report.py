@@ -1,7 +1,5 @@
 """What the user sees of an import."""
 
-from __future__ import annotations
-
 import io
 
 from cli.host.dockerimport.report import INTERVAL_S, Reporter, format_summary

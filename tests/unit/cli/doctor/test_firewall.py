@@ -1,7 +1,5 @@
 """Rules of others, from what libnftables lists."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

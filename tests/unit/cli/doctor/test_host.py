@@ -1,7 +1,5 @@
 """What is wrong with a host."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

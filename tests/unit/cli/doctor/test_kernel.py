@@ -1,7 +1,5 @@
 """What a kernel lacks, by what it tells."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import pytest

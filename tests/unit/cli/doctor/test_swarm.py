@@ -1,7 +1,5 @@
 """What is wrong with a swarm."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import UNSET
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ model knows nothing. It also reports a second stack on a directory beside a guar
 directory, so the plan only warns.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

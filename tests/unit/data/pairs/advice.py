@@ -1,7 +1,5 @@
 """Does what a refusal says, word for word. Advice that this module does not know fails the test."""
 
-from __future__ import annotations
-
 import csv
 import itertools
 import posixpath

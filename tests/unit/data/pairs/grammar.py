@@ -1,7 +1,5 @@
 """A small grammar of Compose files. Two files are near each other if they differ in few of their parts."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import dataclass, replace
 

@@ -3,8 +3,6 @@
 Add none that a stored fact could avoid.
 """
 
-from __future__ import annotations
-
 from tests.unit.data.pairs.model import REFUSED
 
 

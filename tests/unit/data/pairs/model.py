@@ -4,8 +4,6 @@ After a command, each program sees its rows, and a guarded volume has one writer
 refused, unless the user has named the data. If the programs would have seen their rows, a refusal is wrong too.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 Where the plan leaves the choice of a node to the scheduler, the model chooses one without the data.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import posixpath

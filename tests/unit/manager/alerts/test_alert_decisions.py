@@ -1,7 +1,5 @@
 """Which faults are sent and when, and what a message looks like."""
 
-from __future__ import annotations
-
 import email
 import email.policy
 import json

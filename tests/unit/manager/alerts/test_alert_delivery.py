@@ -1,7 +1,5 @@
 """Deliveries from in-process managers to receivers on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

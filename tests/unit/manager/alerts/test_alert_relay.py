@@ -1,7 +1,5 @@
 """Another manager delivers what the leader cannot."""
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 
 import pytest

@@ -1,7 +1,5 @@
 """A freed address goes to another container only when no node can reach it by mistake."""
 
-from __future__ import annotations
-
 import random
 from operator import methodcaller
 

@@ -1,7 +1,5 @@
 """Published ports, and the step from NEW to PENDING."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """Nodes compare a network's subnet with `docker_gwbridge` only if none of them can have run its tasks unchecked."""
 
-from __future__ import annotations
-
 from api.types.objects import SwarmNetwork
 from api.types.swarm import NetworkSpec
 from manager import operations as ops

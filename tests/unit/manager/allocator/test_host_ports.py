@@ -1,7 +1,5 @@
 """Ports of mode host: each node publishes those of its own tasks, so two tasks with the same one are never on one."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An ingress network of the user's own: the swarm's is removed, none is there for a while, another one is made."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

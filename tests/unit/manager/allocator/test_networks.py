@@ -1,7 +1,5 @@
 """Networks of the swarm: what is allocated, what nodes are told, and when an order to stop has to wait."""
 
-from __future__ import annotations
-
 from typing import cast
 
 import msgspec

@@ -1,7 +1,5 @@
 """IPv6 on networks of the swarm: what may be asked for, what is allocated, and who is told."""
 
-from __future__ import annotations
-
 from ipaddress import IPv6Network
 from typing import Any
 

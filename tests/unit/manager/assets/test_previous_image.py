@@ -1,7 +1,5 @@
 """`shoal.assets` on the managers: its values, the image that a new task gets, and who may fetch and keeps it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

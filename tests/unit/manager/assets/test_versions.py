@@ -1,7 +1,5 @@
 """What the proxy learns about two versions of a service, and how long the old one can be asked for its files."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A join that fails, and subnets that the hosts use already."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Network
 
 import pytest

@@ -1,7 +1,5 @@
 """A swarm of two releases: what an older member would drop without a word is kept from it."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

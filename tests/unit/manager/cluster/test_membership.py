@@ -1,7 +1,5 @@
 """Changes of Raft's membership: one at a time, and whoever meets another waits."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Managers that move, lose their majority, or change their settings and keys. Engines are made up; the rest is real."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

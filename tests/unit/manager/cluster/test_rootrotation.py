@@ -1,7 +1,5 @@
 """The root's replacement is carried on by whoever leads, wherever the last leader was interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

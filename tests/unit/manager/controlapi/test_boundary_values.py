@@ -3,8 +3,6 @@
 Requests go through the real routes to a real swarm. A seeded sample runs by default, and the rest in the rotation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -184,7 +182,7 @@ async def test_boundary_values_in_networks(world: World, cases: list[Case]) -> N
         try:
             body = msgspec.convert(case.applied(base), NetworkCreate)
             network_id = await world.swarm.first.control().create_network(network_spec(body))
-        except (InvalidArgument, Forbidden, Conflict, NotFound, NotSupported):
+        except InvalidArgument, Forbidden, Conflict, NotFound, NotSupported:
             continue
         user = Case(("TaskTemplate", "Networks", 0, "Target"), network_id)
         await world.post("/services/create", user.applied(SERVICE | {"Name": f"user{number}"}), case)

@@ -1,7 +1,5 @@
 """The control API: what is refused and in which words, versions, look-ups, filters."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

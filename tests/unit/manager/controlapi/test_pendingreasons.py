@@ -1,7 +1,5 @@
 """What a service's inspection says of tasks that don't run."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.types.objects import Task, TaskState

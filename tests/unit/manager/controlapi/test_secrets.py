@@ -1,7 +1,5 @@
 """Secrets and configs in the managers: what may be kept, who may use it, and which nodes are sent it."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

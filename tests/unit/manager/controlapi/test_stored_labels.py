@@ -1,7 +1,5 @@
 """A label that an earlier release has accepted does not block other changes of its service."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """What the managers say about an update before it is made."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Cutting a large assignment and joining it again: nothing lost, every part small, one message in the end."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Which of two hosts with one identity gets the node's session."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The dispatcher: differences of assignments, liveness, statuses, and sessions as a node sees them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """What nodes are told of the keys of encrypted networks."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """What the dispatcher tells nodes about lost nodes, starting tasks and the path MTU, and when it stops tasks."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A task does not start on data whose last user has not been told to stop yet."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The leader's certificate loop. Complete orders are tested against Pebble in tests/e2e/networking/test_acme.py."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """The managers' side of the options of HTTP routes: labels, secrets, and what nodes get."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The managers' side of the HTTP proxy: labels, refusals, settings, and what nodes get."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Services that start after others."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

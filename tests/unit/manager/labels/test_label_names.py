@@ -1,7 +1,5 @@
 """Labels without an effect get a warning, and both spellings of a time zone work."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from zoneinfo import ZoneInfo
 

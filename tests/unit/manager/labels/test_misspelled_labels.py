@@ -1,7 +1,5 @@
 """Which label names count as near misses of Shoal's."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec

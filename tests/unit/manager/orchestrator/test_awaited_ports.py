@@ -1,7 +1,5 @@
 """The ports that a new task must open, because its predecessor has them open."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

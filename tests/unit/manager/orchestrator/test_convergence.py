@@ -3,8 +3,6 @@
 In the end each service has exactly the containers that its spec asks for, and nothing is forgotten.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Jobs: exactly the completions that were asked for, never more tasks at a time than allowed, whatever happens."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """What a slot's next task takes over from the earlier ones: the need to accept connections, and the host name."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The planners: slots, restarts, updates, removal. Values in, values out, at made-up times."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """When the reaper deletes tasks; which ones is in test_orchestrator.py."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Moving tasks to nodes that come or come back: how many, how fast, never two at once, whoever is lost meanwhile."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import msgspec

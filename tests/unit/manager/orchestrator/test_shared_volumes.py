@@ -1,7 +1,5 @@
 """Tasks of one slot that can write to the same data."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Updates and rollbacks: how far, how fast, and what a failure does."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Problems of the paths between nodes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A problem that began with a deployment names it, and no other problem does."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The rule for a route's requests, from the readings of a proxy to the messages."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from typing import NamedTuple

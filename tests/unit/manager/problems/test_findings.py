@@ -1,7 +1,5 @@
 """One loop judges the swarm, and only what can have changed."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

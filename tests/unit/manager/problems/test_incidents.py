@@ -1,7 +1,5 @@
 """Incidents are faults with a true text, and ordinary operation is not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Outages are faults whatever their cause, and a manager without a leader says what it sees."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

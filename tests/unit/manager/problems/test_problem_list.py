@@ -1,7 +1,5 @@
 """Keys, severities, start times and causes of problems."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """What the page, the doctor and the metrics call wrong, and what just takes its time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

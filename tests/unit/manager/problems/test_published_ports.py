@@ -1,7 +1,5 @@
 """Problems of published ports, from the reports of nodes."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.types.objects import NodeState

@@ -1,7 +1,5 @@
 """When a standby copy is a fault, and the hints that concern it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Generic resources: what nodes offer, what tasks reserve and are given."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

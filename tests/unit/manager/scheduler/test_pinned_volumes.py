@@ -1,7 +1,5 @@
 """Tasks that return to the node with their volumes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

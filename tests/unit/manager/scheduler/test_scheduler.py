@@ -1,7 +1,5 @@
 """Placement: filters with their words, spread, groups, reservations."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import msgspec

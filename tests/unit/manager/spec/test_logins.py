@@ -1,7 +1,5 @@
 """A stored login goes to the registry for which it was given, and to no other."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -1,7 +1,5 @@
 """A task is not served without the protection that it was deployed behind."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Specs that make the same tasks."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.rules.specs.specdiff import describe_differences

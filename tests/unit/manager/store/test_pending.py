@@ -1,7 +1,5 @@
 """Transactions that are decided while others are on their way: what they see, and what becomes of them."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

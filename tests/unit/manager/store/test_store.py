@@ -1,7 +1,5 @@
 """The store: transactions, versions, indexes, watches, snapshots, and the transition table."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

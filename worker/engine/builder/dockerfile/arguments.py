@@ -3,8 +3,6 @@
 A value of the request wins over the default of an ARG, which wins over an ARG before the first FROM.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from api.errors import InvalidArgument

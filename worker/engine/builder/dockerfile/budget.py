@@ -4,8 +4,6 @@ A short file can ask for any amount of work: each `ENV a=$a$a` doubles a value. 
 proportional to the text that causes it is paid from one budget for each build, before it is done.
 """
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument
 
 INSTRUCTIONS_MAX = 10_000

@@ -3,8 +3,6 @@
 The result is a guess, because variables have no values yet. Whatever is missing is fetched when a step needs it.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable, Sequence
 

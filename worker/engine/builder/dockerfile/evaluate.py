@@ -4,8 +4,6 @@ A configuration is the `config` object in an image's JSON, as Docker writes it. 
 configuration.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Mapping

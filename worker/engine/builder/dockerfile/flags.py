@@ -1,7 +1,5 @@
 """The flags of instructions and their parser. Pure."""
 
-from __future__ import annotations
-
 import msgspec
 
 from worker.engine.builder.dockerfile.goformat import go_quote

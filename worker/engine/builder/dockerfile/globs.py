@@ -1,7 +1,5 @@
 """Patterns for file names: in COPY and ADD (one path component), and in .dockerignore. Pure."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Formats values like Go's `%q` and durations, for the history of images. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 

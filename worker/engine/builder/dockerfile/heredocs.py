@@ -1,7 +1,5 @@
 """Heredocs in a Dockerfile: `RUN <<EOF`, `COPY <<one <<-"two" /there/`. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

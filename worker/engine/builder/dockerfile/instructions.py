@@ -1,7 +1,5 @@
 """Applies instructions to a configuration without a build, for `--change` of commit and import. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

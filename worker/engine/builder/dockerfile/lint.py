@@ -1,7 +1,5 @@
 """Warnings about a Dockerfile, with the rules and names of BuildKit's checks. Pure."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

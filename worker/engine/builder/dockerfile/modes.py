@@ -1,7 +1,5 @@
 """Parses permissions of `--chmod`: `755`, or changes like `u=rwX,go-w`. Pure."""
 
-from __future__ import annotations
-
 import re
 import stat
 from collections.abc import Callable

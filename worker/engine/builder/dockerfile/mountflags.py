@@ -1,7 +1,5 @@
 """Parses `RUN --mount=type=cache,target=/root/.cache`. Pure."""
 
-from __future__ import annotations
-
 import csv
 import posixpath
 from collections.abc import Callable, Sequence

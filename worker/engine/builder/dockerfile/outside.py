@@ -1,7 +1,5 @@
 """What a Dockerfile takes from outside its context, as far as that is certain before the build. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Invariant: `parse` returns only valid instructions: known names, known flags, an
 that depend on variables or files are found when the step runs. Error messages are dockerd's.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from functools import cached_property
@@ -297,7 +295,7 @@ def json_list(text: str) -> list[str] | None:
         return None
     try:
         decoded = msgspec.json.decode(text)
-    except (msgspec.DecodeError, UnicodeEncodeError):
+    except msgspec.DecodeError, UnicodeEncodeError:
         return None
     except RecursionError:
         decoded = [[]]  # arrays within arrays, whether they end or not

@@ -5,8 +5,6 @@ Patterns are compiled without backtracking, except for the last `*`, and one wit
 the time is at most the length of the text times that of the pattern.
 """
 
-from __future__ import annotations
-
 import re
 
 _ANY = None

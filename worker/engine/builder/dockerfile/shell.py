@@ -5,8 +5,6 @@ Dockerfile reference, "Environment replacement": `$name`, `${name}`, `${name:-wo
 `${name#pattern}`, `${name%pattern}`, `${name/pattern/text}` and their doubled forms.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """Splits a Dockerfile into stages, and chooses the stages to build. Pure."""
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence

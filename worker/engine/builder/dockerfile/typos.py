@@ -1,7 +1,5 @@
 """Guesses what a misspelt word was meant to be. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 TYPOS_MAX = 2

@@ -1,8 +1,6 @@
 """Validates the steps of a stage before the first of them runs, as BuildKit does. So a mistake in the last line is
 reported at once, and not after the commands above. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """Splits the text of an instruction into words. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 

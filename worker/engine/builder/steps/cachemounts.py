@@ -4,8 +4,6 @@ Each cache has a directory with `files` for the steps and `about.json` with its 
 `about.json` was left by a crash, and the next start removes it. A cache that a step has mounted is never removed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import threading
@@ -64,7 +62,7 @@ class CacheMounts:
             try:
                 about = decoding.from_json((directory / _ABOUT).read_bytes(), CacheMountInfo)
                 self._known[directory.name] = _Cache(directory, about)
-            except (OSError, msgspec.DecodeError):
+            except OSError, msgspec.DecodeError:
                 remove_tree(directory)
 
     @contextlib.asynccontextmanager

@@ -3,8 +3,6 @@
 Invariant: the new image names its parent, and is registered only after all its layers are on disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Awaitable, Callable, Sequence

@@ -3,8 +3,6 @@
 It covers names, modes, owners, extended attributes, targets of links and contents, but no times.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import posixpath

@@ -4,8 +4,6 @@ Invariant: every destination is inside the new root. openat2 resolves paths as i
 to root unless the instruction names another owner.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import posixpath

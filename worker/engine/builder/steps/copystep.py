@@ -1,8 +1,6 @@
 """COPY and ADD as steps of a stage: from the context, other images, the web, Git repositories, and documents in the
 Dockerfile."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

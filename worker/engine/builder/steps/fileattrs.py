@@ -1,7 +1,5 @@
 """Owners and permissions of files that COPY and ADD make. Pure."""
 
-from __future__ import annotations
-
 import os
 import stat
 

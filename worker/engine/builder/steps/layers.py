@@ -1,7 +1,5 @@
 """Images on images: how the steps of a stage are found in the cache, or made."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Copies a directory into an existing directory, which may contain some of the same files. Blocking."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -1,7 +1,5 @@
 """Owners by name or number (`--chown`, and `USER` for WORKDIR), looked up in the image's own files."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple

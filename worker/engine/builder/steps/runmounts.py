@@ -5,8 +5,6 @@ program writes. Secrets are only in memory, never in a record. Mount points that
 layer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

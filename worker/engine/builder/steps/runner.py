@@ -4,8 +4,6 @@ Invariant: the container is removed afterwards, unless the request keeps contain
 start finds the container by a label and removes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence

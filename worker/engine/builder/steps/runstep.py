@@ -1,7 +1,5 @@
 """RUN as a step of a stage: a command in a container of the stage's image, with its mounts."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import re

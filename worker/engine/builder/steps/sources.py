@@ -3,8 +3,6 @@
 Invariant: every source is inside the context or the other image. openat2 resolves paths as if this directory were `/`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import hashlib
@@ -184,7 +182,7 @@ class _Filter:
 def _is_real_directory(root: int, path: str, *, follow: bool) -> bool:
     try:
         os.close(open_in_root(root, path, os.O_PATH | os.O_DIRECTORY | (0 if follow else os.O_NOFOLLOW)))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except OSError as error:
         if error.errno not in (errno.ELOOP, errno.ENAMETOOLONG):

@@ -3,8 +3,6 @@
 This is faster: creating a file in overlayfs takes twice as long. It also allows hard links to files outside the root.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import posixpath

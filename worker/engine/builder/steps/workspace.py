@@ -4,8 +4,6 @@ Invariant: everything is below one directory, which is emptied at start. Mounts 
 before.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import AsyncIterator, Sequence

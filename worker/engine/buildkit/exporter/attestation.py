@@ -1,7 +1,5 @@
 """Adds the provenance to the images of a build."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.types.build import LAYOUT, BuildInputs, BuildRequest, Built

@@ -1,7 +1,5 @@
 """The outputs of a build (`--output`): a name in the image store, a push, or files for the client."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence

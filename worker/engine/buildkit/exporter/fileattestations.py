@@ -1,7 +1,5 @@
 """Attestations of exported files, written beside them. Blocking."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterator, Sequence

@@ -5,8 +5,6 @@ of the client. Two checkouts that were made at the same moment can have files wi
 the key alone would give one project the files of another.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Mapping, Sequence

@@ -8,8 +8,6 @@ time is not a whole second. Such a file is linked, or stays if the earlier direc
 replaced and never changed, because they may have hard links elsewhere.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -3,8 +3,6 @@
 Invariant: nothing outside the roots is read. Each path is opened one component at a time, and links are not followed.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 Reading and writing are separate tasks, because each side may have to wait for the other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -5,8 +5,6 @@ that comes earlier gets a new directory with hard links to unchanged files. The 
 until there are too many, or until the cache is emptied.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection

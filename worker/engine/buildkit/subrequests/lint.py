@@ -1,7 +1,5 @@
 """`docker build --check`: warnings about a Dockerfile, in the form that buildx reads. Pure."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -1,7 +1,5 @@
 """`docker build --call=outline` and `--call=targets`: what a Dockerfile offers, in the form that buildx reads. Pure."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Both trees are untrusted. The image's links are resolved within its layers, and 
 Nothing is replaced, and below the directory itself, no link of the container is followed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

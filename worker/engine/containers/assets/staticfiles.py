@@ -1,7 +1,5 @@
 """The engine's operations on the directories of images: for the label `shoal.assets`, and for a deployment's plan."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Bind and volume specifications: `[source:]destination[:options]` as text in, parts out. Pure (v1.24 Binds)."""
 
-from __future__ import annotations
-
 import posixpath
 
 import msgspec

@@ -1,7 +1,5 @@
 """The configuration of a new container: the client's, completed by the image's. Pure (v1.24 "Create a container")."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterable, Mapping, Sequence

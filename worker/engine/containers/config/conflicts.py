@@ -1,7 +1,5 @@
 """Whether the settings of a new container fit together. Pure."""
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument
 from api.types.container import ContainerConfig, HostConfig
 from worker.engine.containers.config.links import UNDEFINED

@@ -1,7 +1,5 @@
 """The daemon's settings for containers, used where a container has none of its own. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Detach keys: a client on a terminal leaves with this sequence, and the process runs on. Pure."""
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument
 
 DEFAULT_KEYS = b"\x10\x11"

@@ -3,8 +3,6 @@
 Fields beyond this engine are refused by name. Limits beyond the machine cause a warning.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

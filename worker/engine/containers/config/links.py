@@ -4,8 +4,6 @@ On a network of the user's own a link is an alias, answered by the embedded DNS.
 once, at the start of the container: a line in the hosts file, and variables about the linked container's ports. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

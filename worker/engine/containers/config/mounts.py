@@ -4,8 +4,6 @@
 wins over an earlier form if the API document allows both, and is refused if the two contradict.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable, Sequence
 from pathlib import Path

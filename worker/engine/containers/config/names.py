@@ -1,7 +1,5 @@
 """Container names: the rule, and the names we give when the user gives none. Pure but for the random choice."""
 
-from __future__ import annotations
-
 import re
 import secrets
 

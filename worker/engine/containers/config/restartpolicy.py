@@ -1,7 +1,5 @@
 """Which restart policies there are. Pure; `lifecycle/restarts.py` carries them out."""
 
-from __future__ import annotations
-
 from api.errors import InvalidArgument
 from api.types.container import RestartPolicy
 

@@ -1,7 +1,5 @@
 """A seccomp profile in Docker's format, and the OCI object that it means for a container on this host. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """The options of `HostConfig.SecurityOpt`, as values. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

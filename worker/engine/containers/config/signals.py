@@ -1,7 +1,5 @@
 """Signal names and numbers as Docker takes them: `SIGTERM`, `TERM`, `15`, `RTMIN+3`. Pure."""
 
-from __future__ import annotations
-
 import signal
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """GET /containers/{id}/changes: the writable layer compared with the image's layers."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Sequence

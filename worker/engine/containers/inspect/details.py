@@ -1,7 +1,5 @@
 """GET /containers/{id}/json: all facts about a container, under Docker's names. Takes no lock."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.types.container import (

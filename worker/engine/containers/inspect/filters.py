@@ -1,7 +1,5 @@
 """Which containers a list shows (v1.24 "List containers"). Pure: views in, views out."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple

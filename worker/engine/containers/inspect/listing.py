@@ -1,7 +1,5 @@
 """GET /containers/json: all containers selected by the filters, newest first. Takes no lock."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
@@ -109,7 +107,7 @@ class Lister:
         """`sha256:...`, of each platform; nothing for an unknown name."""
         try:
             image = await self._deps.images.resolve(reference)
-        except (NotFound, InvalidArgument):
+        except NotFound, InvalidArgument:
             return set()
         return {image.id, *image.platforms.values()}
 

@@ -4,8 +4,6 @@ The document's field names come from cgroup v1; on v2 the existing counters are 
 `api.wire.stats` has the differences of API 1.24.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator
@@ -111,7 +109,7 @@ def read_numbers(pid: int, cgroup: str) -> dict[str, Any]:
     groups = find_groups(cgroup)
     try:
         device_lines = Path(f"/proc/{pid}/net/dev").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return empty_numbers()
     return {
         "cpu_stats": _read_cpu(groups),

@@ -1,7 +1,5 @@
 """The status text of a container: `Up 2 minutes (Paused)`, `Exited (0) 3 hours ago`. Pure."""
 
-from __future__ import annotations
-
 from base.clock import NS
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.states import Status

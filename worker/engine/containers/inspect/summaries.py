@@ -1,7 +1,5 @@
 """An item of the container list, kept until the container changes: clients ask for lists all the time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary

@@ -4,8 +4,6 @@ The system's own ps runs, with a pid column added if the arguments hide it, and 
 container's pids. Without a ps, the default columns are read from /proc.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pwd
@@ -133,7 +131,7 @@ def from_proc(pids: Sequence[int], proc: Path = Path("/proc")) -> TopResponse:
     for pid in sorted(pids):
         try:
             rows.append(_read_row(proc / str(pid), ticks, boot))
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue  # the process ended meanwhile
     return TopResponse(titles=list(TITLES), processes=rows)
 

@@ -5,8 +5,6 @@ running or not, and nothing else. A link as the last part of a path stands for i
 `link/.` stand for the link's target directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -79,7 +77,7 @@ class Archiver:
         async with self._open_view(container) as access:
             return await access.run(_stat_path, access.view.root, archive_path, ref)
 
-    async def get(self, ref: str, path: str) -> tuple[PathStat, AsyncGenerator[bytes, None]]:
+    async def get(self, ref: str, path: str) -> tuple[PathStat, AsyncGenerator[bytes]]:
         """The entry at `path`, and a tar of it. Raises as `stat`."""
         archive_path = ArchivePath.parse(path)
         container = self._deps.store.get(ref)
@@ -99,7 +97,7 @@ class Archiver:
 
     async def _stream_chunks(
         self, access: ViewAccess, first: bytes, rest: Iterator[bytes], stack: contextlib.AsyncExitStack
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         async with stack:
             yield b""
             yield first

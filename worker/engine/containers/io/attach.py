@@ -4,8 +4,6 @@ A client may attach before the process exists: `docker run` does. Such a client 
 byte.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any
@@ -68,7 +66,7 @@ class AttachSession:
                 if stream is not None:
                     await self._relay_streams(stream, connection)
             await connection.write_eof()
-        except (ShoalError, ConnectionResetError):
+        except ShoalError, ConnectionResetError:
             pass  # the response header is sent: the start request reports the failure
         finally:
             self.close()

@@ -1,7 +1,5 @@
 """GET /containers/{id}/export: the merged root as a tar stream."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 

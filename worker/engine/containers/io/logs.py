@@ -1,7 +1,5 @@
 """A container's log for clients: framed for two streams, raw for a terminal (v1.24 "Get container logs")."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 
@@ -42,7 +40,7 @@ class Logs:
             if some:
                 yield b"".join(separator + as_json(line.log, line.stream, line.time_ns, details) for line in some)
 
-    def lines(self, ref: str, options: LogOptions, over: asyncio.Event) -> AsyncGenerator[list[LogLine], None]:
+    def lines(self, ref: str, options: LogOptions, over: asyncio.Event) -> AsyncGenerator[list[LogLine]]:
         """The log in small lists, in the order of the file. With `follow` the log ends with `over`, and need not exist
         yet. Raises as `open`."""
         container = self._require_readable(ref)
@@ -92,7 +90,7 @@ class Logs:
         over: asyncio.Event,
         end: LogEnd | None = None,
         pace: int = 0,
-    ) -> AsyncGenerator[list[LogLine], None]:
+    ) -> AsyncGenerator[list[LogLine]]:
         streams = [name for name, shown in (("stdout", options.stdout), ("stderr", options.stderr)) if shown]
         return read_logs(
             self._deps.layout.log(container.id),

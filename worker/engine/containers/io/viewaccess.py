@@ -1,7 +1,5 @@
 """Blocking calls on the file system of a container, for `docker cp`."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial

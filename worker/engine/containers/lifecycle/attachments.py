@@ -1,7 +1,5 @@
 """The networks of a container: kept in its record, and joined or left at once if the container runs."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 

@@ -1,8 +1,6 @@
 """Creating a container: everything is checked before anything is made, and a failed step takes back all steps
 before."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import socket

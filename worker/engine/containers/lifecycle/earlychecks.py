@@ -5,8 +5,6 @@ early check can only make a task healthy sooner: the regular checks keep their t
 update watches the task for as long as it would have without the early check (`TaskStatus.early_ns`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from api.types.container import HealthConfig

@@ -3,8 +3,6 @@
 The files are as durable as the processes: both outlive the daemon, not the machine. A file is replaced whole.
 """
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -4,8 +4,6 @@ They share the container's cgroup with all others. While the exec runs, its sess
 identifies those that outlive it, or have made themselves daemons.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -4,8 +4,6 @@ An exec is created first and started once, and ends with its container. Each cha
 clients hear of the change, so a restarted daemon finds every exec, running or ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Collection

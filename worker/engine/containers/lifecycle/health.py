@@ -5,8 +5,6 @@ The judgement is pure. The loop belongs to a single run of the container and end
 is also checked between the regular checks (`earlychecks`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -273,6 +271,6 @@ def _is_exiting(pid: int) -> bool:
     """Whether a process has ended, or will as soon as its children are gone."""
     try:
         state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True
     return state in "ZX" or bool(int(fields[5]) & _EXITING)

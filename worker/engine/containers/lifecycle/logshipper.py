@@ -6,8 +6,6 @@ are sent later, each at least once, while the file still has them. An unreachabl
 removal of the container.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -215,7 +213,7 @@ def _load_cursor(path: Path) -> Cursor | None:
     """None before the first sent line. A damaged file (after a power loss) counts as none: all lines are sent again."""
     try:
         return decoding.from_json(path.read_bytes(), Cursor)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return None
 
 

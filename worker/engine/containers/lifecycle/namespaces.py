@@ -1,7 +1,5 @@
 """Namespaces shared between containers, and the container's request to the networks package."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,8 +1,6 @@
 """From a container's record to the OCI settings. Pure: the caller looks up users, devices, namespaces of other
 containers and paths of volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Start, stop, restart, kill, pause, unpause, wait, rename: the verbs on one container, each under its lock."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Sequence

@@ -1,7 +1,5 @@
 """Processes and directories of containers without a record. The engine leaves them to an operator."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 

@@ -4,8 +4,6 @@ dockerd does so when it creates a container. Here it is done when it first becom
 another container with the same volume, `docker cp`, or the container's removal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from functools import partial

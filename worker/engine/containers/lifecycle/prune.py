@@ -1,7 +1,5 @@
 """POST /containers/prune: removes every stopped container, unless a filter spares it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from api.errors import Conflict, NotFound
@@ -43,7 +41,7 @@ class Pruner:
             size = await self._sizes.written(record)
             try:
                 await self._remover.remove(record.id)
-            except (Conflict, NotFound):
+            except Conflict, NotFound:
                 continue  # the container was started or removed meanwhile
             gone.append(record.id)
             freed += size

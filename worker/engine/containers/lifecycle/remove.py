@@ -1,8 +1,6 @@
 """Removing a container. The container is marked first, so the next start of the daemon finishes an interrupted
 removal."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 
@@ -91,7 +89,7 @@ class Remover:
         self._lifecycle.keep_exit_code(container)
         try:
             await self.remove(container.id, volumes=True)
-        except (Conflict, NotFound):
+        except Conflict, NotFound:
             pass  # another request removes the container, or has started it again
         except (ShoalError, OSError) as error:
             log.error("a container stays that was to go container=%s error=%s", container.id[:12], error)

@@ -1,7 +1,5 @@
 """Whether and when a container starts again after the end of a run (v1.24 RestartPolicy). Pure."""
 
-from __future__ import annotations
-
 import signal
 
 import msgspec

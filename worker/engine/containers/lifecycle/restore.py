@@ -7,8 +7,6 @@ removed (`mirror.abandon`). All other unknown processes and directories are left
 recover` lists them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

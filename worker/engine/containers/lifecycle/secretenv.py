@@ -4,8 +4,6 @@ They stay in the run's bundle, in memory, beside the OCI specification that has 
 them also after a restart of the daemon, while no manager can be reached.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Final
@@ -54,7 +52,7 @@ def read_running_variables(layout: Layout, record: ContainerRecord) -> list[str]
         return []
     try:
         return decoding.from_json(_file_path(layout, record).read_bytes(), list[str])
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         raise Internal(f"cannot read the secret variables of container {record.id[:12]}: restart it") from None
 
 

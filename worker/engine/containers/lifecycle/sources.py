@@ -1,7 +1,5 @@
 """The host side of a container's mounts. Every function here touches a user's path, so it runs through `pathcalls`."""
 
-from __future__ import annotations
-
 import os
 import stat
 from functools import partial

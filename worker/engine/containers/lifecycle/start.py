@@ -4,8 +4,6 @@ A start is durable once the record says running. The remains of a start cut shor
 start of the daemon: no client heard of a running container.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -4,8 +4,6 @@ The pump ends when all output of an ended process is sent, when the client is go
 half-close by the client ends the input, and output goes on, unless the wiring says `leave_with_input`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from enum import Enum
 from typing import Any, Protocol

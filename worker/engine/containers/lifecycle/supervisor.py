@@ -4,8 +4,6 @@ up, and the restart policy may start the next run.
 The end of a run takes no lock of the container: the holder of the lock (stop, kill) waits for this end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

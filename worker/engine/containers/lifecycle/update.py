@@ -1,8 +1,6 @@
 """POST /containers/{id}/update: new limits and restart policy, at once for a running container. All of it or
 nothing, except for the real-time runtime."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

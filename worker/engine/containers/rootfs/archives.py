@@ -1,7 +1,5 @@
 """Unpacks a secret or config that is mounted as a directory (`api.types.swarm.DIRECTORY`)."""
 
-from __future__ import annotations
-
 import io
 import os
 import zlib

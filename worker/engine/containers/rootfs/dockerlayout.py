@@ -4,8 +4,6 @@ without them. Blocking.
 They all lead into the container's own directory, so they end with it.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ mount point exists and is no change of the container. Blocking.
 Invariant: a directory of the image keeps its owner and mode, in the container and in its commits.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Sequence

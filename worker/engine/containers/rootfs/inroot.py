@@ -1,7 +1,5 @@
 """Small file work inside a container's root. No path can leave the root. Blocking: call from a thread."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
@@ -88,7 +86,7 @@ def copy_up(root: Root, path: str, volume: Path) -> None:
     with root.open_top() as top:
         try:
             source = open_in_root(top, path, _DIRECTORY)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return
     with closing_fd(source), open_descriptor(volume, _DIRECTORY) as target:
         copy_tree(source, target)

@@ -3,8 +3,6 @@
 Only `resolve` follows links. The kernel follows none, so no path leads out of the layers.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import posixpath

@@ -4,8 +4,6 @@ The upper and the work directory share a project, because the overlay moves file
 outside it. The file system stores the project and its limit, so the engine keeps no record of them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import threading

@@ -8,8 +8,6 @@ and directories are taken away in the background. The next start of the daemon t
 (`restore`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -5,8 +5,6 @@ the container's own mounts hold the files: they outlive the daemon, and go with 
 container's root has empty files at their paths, so a commit, an export or a copy takes no secret along.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

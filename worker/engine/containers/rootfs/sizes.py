@@ -1,7 +1,5 @@
 """How much disk a container takes: its writable layer, and all layers together."""
 
-from __future__ import annotations
-
 from api.errors import NotFound
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.model import ContainerRecord

@@ -1,7 +1,5 @@
 """A digest of the files below a directory of an image. Blocking."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import stat

@@ -5,8 +5,6 @@ acknowledgements). So a dying receiver takes no line along that counts as sent. 
 are sent once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

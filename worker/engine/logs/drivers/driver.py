@@ -1,7 +1,5 @@
 """A remote log driver joined from its parts: receiver, format, and delays between tries."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ syslog is RFC 3164 (BSD) or RFC 5424; GELF is version 1.1; fluentd is its forwar
 MessagePack; journald is the native protocol of the journal's socket. A line longer than 16 KiB comes in parts.
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import struct

@@ -3,8 +3,6 @@
 Pure. A tag is a template of Go.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -114,7 +112,7 @@ def _make_text_function(function: Callable[..., object]) -> Callable[..., object
     def call_checked(text: object, *others: object) -> object:
         try:
             return function(text, *others)
-        except (AttributeError, TypeError, ValueError):
+        except AttributeError, TypeError, ValueError:
             raise Failed("wrong type of argument") from None
 
     return call_checked

@@ -4,8 +4,6 @@ Every driver but `none` writes Docker's json-file form. Remote drivers send from
 unless `cache-disabled` says no.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

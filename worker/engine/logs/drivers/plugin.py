@@ -1,7 +1,5 @@
 """Log drivers that are plugins: each container has a pipe, from which the plugin reads lines as protobuf messages."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Splunk's HTTP Event Collector: a JSON object for each line, many to a request."""
 
-from __future__ import annotations
-
 import errno
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Loads the TLS files that a container's log options name."""
 
-from __future__ import annotations
-
 import errno
 import ssl
 from collections.abc import Callable, Sequence

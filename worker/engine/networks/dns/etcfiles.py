@@ -1,7 +1,5 @@
 """Pure text of a container's hosts, hostname and resolv.conf."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ A file beside resolv.conf stores a digest of the last written version. A differe
 changed resolv.conf.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterable, Sequence

@@ -1,8 +1,6 @@
 """Takes the containers' sockets over from the DNS processes of earlier daemons, so that no question is lost at a
 restart or an upgrade. `protocol.py` describes the steps."""
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

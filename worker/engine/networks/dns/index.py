@@ -3,8 +3,6 @@
 A container sees only the names on its own networks. The ingress network has no names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

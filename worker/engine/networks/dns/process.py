@@ -8,8 +8,6 @@ An open socket keeps its namespace alive. So the process also closes a container
 removed, for instance by a daemon of an earlier release that does not know this process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

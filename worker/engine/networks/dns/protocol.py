@@ -10,8 +10,6 @@ handover connects a daemon with the process of an earlier daemon, and must stay 
    open requests and exits. If the connection is closed without that, the old process continues.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator, Sequence

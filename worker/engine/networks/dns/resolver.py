@@ -1,7 +1,5 @@
 """Keeps the DNS process up to date with the containers of this host and the services of the swarm."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 This module updates the containers' resolv.conf files, and tells the embedded DNS.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable

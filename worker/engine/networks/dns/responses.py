@@ -5,8 +5,6 @@ response is empty and the question is not forwarded. Otherwise an AAAA question 
 NXDOMAIN.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from ipaddress import ip_address
@@ -83,7 +81,7 @@ def read(wire: bytes) -> Question | Reply:
         return Question(
             message, question_rrset, address=str(ip_address(dns.reversename.to_address(question_rrset.name)))
         )
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         return Question(message, question_rrset)
 
 

@@ -4,8 +4,6 @@ Questions about names that the index does not have are forwarded to upstream ser
 all of the container's networks are internal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random
@@ -147,7 +145,7 @@ class DnsServer:
                     return
                 writer.write(struct.pack(">H", len(wire)) + wire)
                 await writer.drain()
-        except (asyncio.IncompleteReadError, OSError, TimeoutError):
+        except asyncio.IncompleteReadError, OSError, TimeoutError:
             return  # the client is gone or silent
 
     async def _serve_client(self, data: bytes) -> bytes:

@@ -6,8 +6,6 @@ that a DNS server of the container's own can use port 53. The sockets stay open 
 when one has died, and questions wait meanwhile.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets
@@ -249,7 +247,7 @@ class DnsServers:
             number = int(message.removeprefix(REFRESH))
         except BlockingIOError:
             return
-        except (OSError, ValueError):  # the process has died
+        except OSError, ValueError:  # the process has died
             asyncio.get_running_loop().remove_reader(control.fileno())
             return
         self._checks_left = CHECKS_MAX

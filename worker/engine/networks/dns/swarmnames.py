@@ -1,7 +1,5 @@
 """The names of services and tasks on overlay networks. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.types.dataplane import OverlayService, OverlayTask

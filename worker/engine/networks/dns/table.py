@@ -3,8 +3,6 @@
 The table follows the sandboxes in memory. Names are case-insensitive.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from worker.engine.networks.model import EndpointRecord, SandboxRecord

@@ -1,7 +1,5 @@
 """The daemon's queue of updates for the DNS process."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import OrderedDict, deque

@@ -9,8 +9,6 @@ are added to the runtime configuration. firewalld forgets them when it restarts;
 triggers the daemon's check.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -119,7 +117,7 @@ async def _connect() -> AsyncIterator[dbus.Connection | None]:
                 bus = await stack.enter_async_context(dbus.connect(dbus.SYSTEM_BUS))
                 (pid,) = await bus.call(dbus.BUS, "GetConnectionUnixProcessID", "s", _SERVICE)
                 here = os.path.samefile(f"/proc/{pid}/ns/net", "/proc/thread-self/ns/net")
-            except (OSError, dbus.CallError):
+            except OSError, dbus.CallError:
                 here = False
             yield bus if here else None
     except TimeoutError:

@@ -1,7 +1,5 @@
 """Lets packets of containers pass other firewalls: firewalld, nftables and the older iptables. See `foreignrules`."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Mapping, Sequence
 from pathlib import Path

@@ -9,8 +9,6 @@ Nothing else is opened: between our bridges and another program's containers, on
 accepts itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 

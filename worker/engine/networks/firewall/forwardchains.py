@@ -3,8 +3,6 @@
 The daemon opens those of `foreignrules.FOREIGN_CHAINS` by itself.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

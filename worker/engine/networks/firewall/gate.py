@@ -4,8 +4,6 @@ Invariant: a port is in the gate's table before any DNAT rule leads it to a cont
 port that is there without a DNAT rule only passes the firewall twice. The rules outlive the daemon.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -14,8 +14,6 @@ The flow has a label and not a mark, because firewalls overwrite the marks of bo
 here knows what a firewall allows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 

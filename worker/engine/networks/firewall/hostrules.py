@@ -4,8 +4,6 @@ The check compares the kernel's rules with the expected rules, one by one. The k
 write. So the expected listing of the chains is made in a separate namespace, once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """Finds the host's firewall for incoming packets, and words the command that opens a port in it. Reads no rule."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 The kernel reports no changes of these tables. `read_state` is cheap and differs after most changes.
 """
 
-from __future__ import annotations
-
 import ctypes
 import re
 import shutil

@@ -3,8 +3,6 @@
 They are stored, so that they apply after a boot without managers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress

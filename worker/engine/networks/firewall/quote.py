@@ -3,8 +3,6 @@
 Every text from outside goes through here on its way to nftables, so it can be nothing but a name or an address there.
 """
 
-from __future__ import annotations
-
 import re
 
 from api.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """Says which published ports the host's firewall keeps closed, and how to open them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 

@@ -18,8 +18,6 @@ with many networks as with few. Only when the chains themselves change, one tran
   clients of `localhost` try 127.0.0.1 next.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Collection, Iterable
 from functools import lru_cache

@@ -5,8 +5,6 @@ by the gate's return path, and a temporary table notes whether it has passed all
 packet, and any refusal of the firewall: nothing reaches a program or leaves the host. Only IPv4 is tried. Blocking.
 """
 
-from __future__ import annotations
-
 import secrets
 import socket
 import struct

@@ -4,8 +4,6 @@ The kernel reports every change to every listener (netlink group NFNLGRP_NFTABLE
 the name of the thread that made it. Source: include/uapi/linux/netfilter/{nfnetlink,nf_tables}.h.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Iterator

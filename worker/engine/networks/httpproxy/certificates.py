@@ -1,8 +1,6 @@
 """The proxy's certificates and private keys, as files that only root can read. They are below the exec root, so they
 outlast a restart of the daemon, and not a reboot."""
 
-from __future__ import annotations
-
 import logging
 import ssl
 from collections.abc import Iterable

@@ -22,8 +22,6 @@ HAProxy 2.6.12 gives a server that is added at run time no connection pool, so e
 close idle connections before a task does, because a POST on a connection that the task is closing cannot be repeated.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_network

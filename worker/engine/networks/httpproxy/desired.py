@@ -7,8 +7,6 @@ A pool is the tasks of a service with one port and one set of rules, and gets a 
 service's id, up to a dot.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Container, Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ That node would reset them. So new connections are held back: their first packet
 again until the next node responds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

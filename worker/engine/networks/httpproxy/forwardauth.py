@@ -4,8 +4,6 @@ HAProxy has no such action of its own, and Debian packages none. The action conn
 chooses a task. It uses HTTP/1.0, so the response is not chunked. It sets `req.authorized` only after a 2xx response.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 FILE: Final = "forwardauth.lua"

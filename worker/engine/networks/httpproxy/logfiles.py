@@ -1,7 +1,5 @@
 """The access log of a node: numbered files of a limited size, of which the oldest are removed. Blocking."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

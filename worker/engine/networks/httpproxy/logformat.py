@@ -3,8 +3,6 @@
 Fields are separated by tabs, which HAProxy escapes in a client's text.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

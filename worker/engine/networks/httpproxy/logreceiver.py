@@ -7,8 +7,6 @@ HAProxy inherits the listening socket, only to keep it open while no daemon runs
 connection without a pause.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Requests a page straight from a task, as the HTTP proxy would for an anonymous visitor."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

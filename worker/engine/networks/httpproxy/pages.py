@@ -5,8 +5,6 @@ priority, the only property that both a rule can set and that command prints. A 
 other work go before such a response, so no other gets a mark.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

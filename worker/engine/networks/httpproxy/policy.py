@@ -7,8 +7,6 @@ Invariant: a user's text gets into the rules only if it matches a pattern withou
 The managers have validated it already. A policy that fails this second check serves no request.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """Checks whether a pool accepts connections again, without waiting for a client's request."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 from typing import Final

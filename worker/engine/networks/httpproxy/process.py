@@ -4,8 +4,6 @@ The process itself is the record of its state. A daemon that adopts it reads the
 copies the listening sockets from it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -124,7 +122,7 @@ class HaproxyProcess:
         """The newest process that was started in `directory`, if it still runs."""
         try:
             return cls._open(directory, int((directory / config.PID_FILE).read_text()))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     @classmethod

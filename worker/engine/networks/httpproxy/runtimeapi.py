@@ -1,7 +1,5 @@
 """A connection to HAProxy's runtime API, and the formats of its responses."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import os

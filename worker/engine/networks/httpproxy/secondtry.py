@@ -20,8 +20,6 @@ node empties a map of more than 1,000 at its next check. A task without traffic 
 subtracts them from the backend's counters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ sandbox, from where it reaches the tasks. The sockets stay open when a process d
 wait in their queues.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -434,7 +432,7 @@ class HttpProxy:
     async def _retire_process(self, process: HaproxyProcess) -> None:
         try:
             await process.stop_accepting()
-        except (Internal, OSError):
+        except Internal, OSError:
             process.finish()
         else:
             self._replaced[process] = time.monotonic() + config.KEEP_ALIVE_S + CHECK_S

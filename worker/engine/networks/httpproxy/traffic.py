@@ -7,8 +7,6 @@ A page that stalls after its headers waits like a request without a response. HA
 then, so that is taken back until the page continues.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,8 +1,6 @@
 """The password hashes for basic authentication. Like certificates, they are in files that outlast a restart of the
 daemon, and not a reboot."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Finds bridges that have lost their address, for instance to a network manager."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from worker.engine.networks.kernel.links import index_of

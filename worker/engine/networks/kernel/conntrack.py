@@ -22,8 +22,6 @@ which takes 10 ms with a large table. So the search is left out in namespaces wi
 format: include/uapi/linux/netfilter/nfnetlink_conntrack.h.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -3,8 +3,6 @@
 Blocking, in the calling thread's namespace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The addresses of this host's interfaces."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterable

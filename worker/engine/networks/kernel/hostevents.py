@@ -3,8 +3,6 @@
 Source: include/uapi/linux/{rtnetlink,netconf}.h.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import suppress

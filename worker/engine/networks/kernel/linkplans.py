@@ -1,7 +1,5 @@
 """Descriptions of the kernel links that networks and containers need. Pure."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -5,8 +5,6 @@ whole veth pair: the peer already inside the container's namespace, the host end
 for every container start go through `rtnl`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

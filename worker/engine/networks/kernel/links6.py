@@ -5,8 +5,6 @@ container's own question back to the container (hairpin), and an older kernel ta
 response.
 """
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

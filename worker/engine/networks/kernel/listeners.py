@@ -1,7 +1,5 @@
 """The listening sockets of the calling thread's network namespace. Format: proc_net_tcp in the kernel's docs."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import struct

@@ -1,7 +1,5 @@
 """Netlink messages and their attributes. Pure. Wire format: netlink(7), in the host's byte order."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ The kernel takes some milliseconds to make a namespace, and copies the host's se
 namespace is only good for a short time. Nothing but an open file holds it: after a crash nothing is left.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import BinaryIO

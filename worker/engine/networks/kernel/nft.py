@@ -4,8 +4,6 @@ A context belongs to the network namespace of the thread that created it. The ho
 (`Nft`). Contexts for containers exist only during `netns.call` (`apply_here`).
 """
 
-from __future__ import annotations
-
 import atexit
 import errno
 import os

@@ -4,8 +4,6 @@ libnftables reads the namespace's chains and sets before each transaction. Here 
 one system call in each namespace. Wire format: include/uapi/linux/netfilter/{nfnetlink,nf_tables}.h.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct
@@ -41,7 +39,7 @@ def address_field(text: str) -> Field:
     """Raises Internal."""
     try:
         return Field(text, socket.inet_pton(socket.AF_INET6 if ":" in text else socket.AF_INET, text))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise Internal(f"invalid IP address {text!r}") from None
 
 

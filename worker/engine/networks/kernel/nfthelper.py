@@ -16,8 +16,6 @@ upgrade, a running helper starts the new file, so these arguments and the respon
 Standard library only, to start quickly and stay small.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import select

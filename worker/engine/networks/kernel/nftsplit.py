@@ -4,8 +4,6 @@ A transaction is one netlink message, which must fit into the socket's send buff
 can't be enlarged, and holds the rules of about 300 services.
 """
 
-from __future__ import annotations
-
 import re
 
 _DROP = re.compile(r"\bdrop\b")

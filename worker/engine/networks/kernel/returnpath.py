@@ -5,8 +5,6 @@ beyond the network namespace, with the action `mirred ingress redirect`. That ac
 state and route. Blocking. Wire format: include/uapi/linux/{pkt_cls.h,pkt_sched.h,tc_act/tc_mirred.h,filter.h}.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

@@ -4,8 +4,6 @@ A general library such as pyroute2 adds 5 to 10 ms to each container start; thes
 Wire format: rtnetlink(7), include/uapi/linux/{rtnetlink,if_link,veth,if_bridge}.h, in the host's byte order.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import os

@@ -1,7 +1,5 @@
 """The kernel's settings of networks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Lists and aborts TCP sockets of other processes, as `ss` does. Wire format: include/uapi/linux/inet_diag.h."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Container, Sequence

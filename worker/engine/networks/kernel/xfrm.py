@@ -6,8 +6,6 @@ all of them, in both directions: without a policy for the receiver nothing leave
 come by ESP. Source: include/uapi/linux/xfrm.h; ip-xfrm(8). Little- and big-endian: the host's.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address

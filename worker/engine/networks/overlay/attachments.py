@@ -5,8 +5,6 @@ Attachments to release are found by comparing the managers' state with the sandb
 none.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterable, Sequence

@@ -4,8 +4,6 @@ A check compares everything every CHECK_S. Failed writes are repeated after RETR
 host's rules or starts to reject our packets, this is noticed at once and repaired within a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -5,8 +5,6 @@ the exec root. Like the kernel's states, the file is valid until the next boot. 
 the kernel.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -309,7 +307,7 @@ class Esp:
         """The content of the file if it is from this boot; None for a missing or damaged file."""
         try:
             stored = decoding.from_json(self._path.read_bytes(), _File)
-        except (FileNotFoundError, msgspec.MsgspecError):
+        except FileNotFoundError, msgspec.MsgspecError:
             return None
         return stored if stored.boot == BOOT_ID.read_text() else None
 

@@ -13,8 +13,6 @@ The HTTP proxy (`httpproxy/`) runs in the ingress sandbox too, and follows the s
 Invariant: the written rules depend only on the overlay state and the sandboxes. `refresh` may be called at any time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket
@@ -341,7 +339,7 @@ class Ingress:
             return False
         try:
             return not await self._update_proxy(self._proxied, ingress_sandbox, all_of_it=True)
-        except (ShoalError, OSError):
+        except ShoalError, OSError:
             return False  # the next attempt will report the failure
 
     async def _run_catching_errors(self, work: Coroutine[Any, Any, object]) -> Exception | None:

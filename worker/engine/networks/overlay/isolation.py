@@ -6,8 +6,6 @@
 - On the ingress network, a container sends only from its own addresses.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

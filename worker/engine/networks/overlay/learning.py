@@ -7,8 +7,6 @@ addresses from received packets, and adds the neighbour entries that belong to t
 when a daemon runs again, or when no overlay is left. A daemon without managers does the same by itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import logging

@@ -12,8 +12,6 @@ Source addresses stay, except in the ingress sandbox: responses must come back t
 without a backend are refused at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 

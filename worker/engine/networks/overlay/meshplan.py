@@ -1,7 +1,5 @@
 """Where the published ports of this host lead, derived service by service. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 

@@ -4,8 +4,6 @@ A container would send its response to such a client into the overlay. So the ho
 only for containers that have the subnet. All other containers still see the client's address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from ipaddress import IPv4Network
 

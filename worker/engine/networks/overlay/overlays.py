@@ -13,8 +13,6 @@ namespace is made or removed, or a check is over: `_lock` is held for one table 
 of its own. Whoever needs both locks takes the namespace's first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

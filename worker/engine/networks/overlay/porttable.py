@@ -1,7 +1,5 @@
 """A table of the routing mesh in the kernel: that of the host, or that of the ingress sandbox."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which tasks get traffic from this node: the managers' state, corrected by this node's own probes. Pure."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 

@@ -10,8 +10,6 @@ part of the nonce. When a state is lost, its count is lost too, so its secret mu
 replaces it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 import msgspec

@@ -3,8 +3,6 @@
 Invariant: `services` is the managers' state with `routing.choose_serving_tasks` applied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 import msgspec

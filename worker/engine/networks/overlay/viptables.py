@@ -5,8 +5,6 @@ container one system call. A table is replaced as a whole only if it has missed 
 changed by another program.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Callable, Collection, Sequence

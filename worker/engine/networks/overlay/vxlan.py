@@ -8,8 +8,6 @@ host. The gateway has the same address on every host's bridge.
 Source: `ip-link(8)` type vxlan; the kernel's Documentation/networking/vxlan.rst.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Callable, Mapping

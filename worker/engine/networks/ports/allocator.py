@@ -6,8 +6,6 @@ redirects new connections before they reach these sockets, or a proxy accepts th
 rule exists is reset, because its client would otherwise wait forever.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ipaddress
@@ -239,7 +237,7 @@ class HostPorts:
     def _reset_next(self, held: socket.socket) -> None:
         try:
             connection, _ = held.accept()
-        except (BlockingIOError, ConnectionError):
+        except BlockingIOError, ConnectionError:
             return
         except OSError:  # no file descriptor is left: the loop would call this without a pause
             self._stop_resetting(held)

@@ -1,8 +1,6 @@
 """The ports of the host that lead to a container. Ports are published while a network of the container allows
 publishing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 

@@ -5,8 +5,6 @@ The routing mesh's proxy does the work, in a process of its own. The process out
 ports has no such process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Collection, Iterable, Sequence

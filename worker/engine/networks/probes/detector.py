@@ -4,8 +4,6 @@ A node is judged by the number of probes without a reply, never by the time sinc
 no CPU, and sends no probes, does not take other nodes for dead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 

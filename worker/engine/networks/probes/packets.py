@@ -8,8 +8,6 @@ A notice of the ring has the form of a reply, with the token 0 and a text after 
 a node of an earlier release ignores it as the reply to no probe.
 """
 
-from __future__ import annotations
-
 import struct
 from functools import lru_cache
 from ipaddress import IPv4Address

@@ -4,8 +4,6 @@ The measurement needs no ICMP errors, which many networks drop. Every CHECK_S it
 only if that is lost. Every RAISE_S it begins with the largest size instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

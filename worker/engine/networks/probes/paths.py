@@ -1,7 +1,5 @@
 """The nodes to probe, and the networks and source addresses with which a probe can get a reply. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import NamedTuple

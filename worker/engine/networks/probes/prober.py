@@ -1,7 +1,5 @@
 """Sends the probes, and reports which nodes respond (docs/design/failover.md)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

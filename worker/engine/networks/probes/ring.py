@@ -4,8 +4,6 @@ The nodes form a ring, ordered by address. Each watches the next few, tells all 
 an alarm when one of them misses probes. An alarm is no verdict: it only makes its receiver probe all its backends.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection
 from typing import NamedTuple

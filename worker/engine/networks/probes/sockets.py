@@ -1,7 +1,5 @@
 """The sockets that send probes and receive their replies."""
 
-from __future__ import annotations
-
 import ctypes
 import logging
 import socket

@@ -17,8 +17,6 @@ all IPv4 addresses (`listenaddresses.listener_number`).
 | `{"do": "retire"}` | drops all ports at once, and ends with its last connection |
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

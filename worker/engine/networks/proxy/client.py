@@ -5,8 +5,6 @@ connections. If a proxy was killed, the next `serve` starts another. A proxy tha
 killed. Not safe for concurrent use: the mesh makes one change at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging
@@ -259,7 +257,7 @@ class ProxyClient:
         """None if no proxy listens there any more."""
         try:
             link = await self._pool.run(Link, path)
-        except (ConnectionRefusedError, FileNotFoundError, ProcessLookupError):
+        except ConnectionRefusedError, FileNotFoundError, ProcessLookupError:
             log.warning("the userland proxy has exited path=%s why=%r", path, _take_crash_message(path))
             path.unlink(missing_ok=True)
             return None

@@ -4,8 +4,6 @@ Each client has a socket of its own towards the server, so the server's response
 from the address that the client has sent to.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Wire format: https://www.haproxy.org/download/2.9/doc/proxy-protocol.txt, section 2.2. Datagrams get no header.
 """
 
-from __future__ import annotations
-
 import struct
 from ipaddress import ip_address
 

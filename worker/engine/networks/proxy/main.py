@@ -11,8 +11,6 @@ these sockets for the next proxy. All other sockets of the mesh's proxy are in t
 which reaches the tasks of every host.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import resource
@@ -144,7 +142,7 @@ class Proxy:
                 return
             try:
                 client, address = port.listener.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError:  # descriptors or memory are short: asking on would only use up the CPU
                 self._pause()
@@ -282,7 +280,7 @@ def _raise_limit() -> int:
     for limit in (most, hard):
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         return limit
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]

@@ -7,8 +7,6 @@ Sockets are registered once, edge-triggered: epoll reports each change once, and
 state. So a stalled or half-closed stream causes no wake-ups.
 """
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

@@ -1,7 +1,5 @@
 """The targets of proxied ports. Pure; standard library only, because the proxy and the daemon share this module."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 MOST_TRIES = 8

@@ -1,7 +1,5 @@
 """Attaches a container to its networks when it starts, and detaches it when it exits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path

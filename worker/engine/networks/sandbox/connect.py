@@ -1,7 +1,5 @@
 """Changes of a container's networks while the container runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from api.types.endpoint import EndpointSettings

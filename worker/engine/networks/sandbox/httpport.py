@@ -5,8 +5,6 @@ connects to the task's address on the ingress network. A rule in the task's name
 for the routes' ports, and only if nothing listens for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

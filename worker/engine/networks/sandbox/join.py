@@ -7,8 +7,6 @@ record names beyond the old record. `leave` takes away everything that an old re
 A crash anywhere leaves a record, or a namespace file without a record. `restoring` cleans up both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Derives the kernel links of a sandbox from its record. Pure."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from api.types.network import OPTION_MTU

@@ -3,8 +3,6 @@
 Every removal is idempotent, and so also the undo of a failure half-way and the clean-up after a crash.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -3,8 +3,6 @@
 The rules are in its own namespace, and it keeps its links. So published ports still reach it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

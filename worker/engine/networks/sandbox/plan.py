@@ -3,8 +3,6 @@
 Pure but for the allocation of addresses in the catalog's subnets. On failure the allocation is undone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from ipaddress import ip_address, ip_network
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Releases endpoints after a container has left their networks. The kernel removes links some time after their
 namespace. Only then are the addresses free for other containers, and the records gone."""
 
-from __future__ import annotations
-
 import asyncio
 
 from base.supervise import TaskOwner

@@ -1,8 +1,6 @@
 """Restores sandboxes when the daemon starts. Sandboxes of running containers are taken up again. Everything half-made
 by a crash is removed."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Hashable, Sequence
 from pathlib import Path

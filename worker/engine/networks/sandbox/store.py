@@ -3,8 +3,6 @@
 Invariant: the names that DNS answers always match the sandboxes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from ipaddress import IPv4Address, IPv6Address
 

@@ -1,7 +1,5 @@
 """What containers and clients see of a sandbox. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Keys come from other nodes, so every value is parsed before it is written.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv4Interface

@@ -1,7 +1,5 @@
 """The link in the host's namespace, configured with `wg`. Blocking. Raises OSError or NotSupported."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import errno

@@ -8,8 +8,6 @@ checks, so a stored plan without a key has never passed them. After a boot, such
 managers send it again, because routes may be missing before that.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -5,8 +5,6 @@ link's packets. It says nothing of this host's firewall, which may accept only r
 times would not do: it makes none while the nodes have nothing to send.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from typing import Final

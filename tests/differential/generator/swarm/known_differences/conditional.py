@@ -1,7 +1,5 @@
 """Where two swarms differ on purpose, but only after certain commands: each entry with its reason."""
 
-from __future__ import annotations
-
 from tests.differential.generator.known_differences import conditions
 from tests.differential.generator.known_differences.conditions import same_without
 from tests.differential.generator.known_differences.entry import KnownDifference

@@ -1,7 +1,5 @@
 """Conditions for the accepted differences of swarms; see also those for one host. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -5,8 +5,6 @@ differences of this service alone, except in the settings of containers whose ta
 that changes a service whose tasks already differ in a listed way is such a moment, too.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -3,8 +3,6 @@
 A command that shows updates or tasks (`service ps`, `service inspect`) may differ while these differ in a listed way.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Any
