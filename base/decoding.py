@@ -9,18 +9,16 @@ The functions raise what msgspec raises.
 
 import threading
 from functools import cache
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 import msgspec
-
-T = TypeVar("T")
 
 _analysis = threading.RLock()
 """Reentrant, because the garbage collector can run any code during an analysis."""
 
 
 @overload
-def from_json(data: bytes | bytearray | memoryview | str, kind: type[T]) -> T: ...
+def from_json[T](data: bytes | bytearray | memoryview | str, kind: type[T]) -> T: ...
 @overload
 def from_json(data: bytes | bytearray | memoryview | str, kind: Any) -> Any: ...
 def from_json(data: bytes | bytearray | memoryview | str, kind: Any) -> Any:
@@ -28,7 +26,7 @@ def from_json(data: bytes | bytearray | memoryview | str, kind: Any) -> Any:
 
 
 @overload
-def from_msgpack(data: bytes | bytearray | memoryview, kind: type[T]) -> T: ...
+def from_msgpack[T](data: bytes | bytearray | memoryview, kind: type[T]) -> T: ...
 @overload
 def from_msgpack(data: bytes | bytearray | memoryview, kind: Any) -> Any: ...
 def from_msgpack(data: bytes | bytearray | memoryview, kind: Any) -> Any:
@@ -36,7 +34,7 @@ def from_msgpack(data: bytes | bytearray | memoryview, kind: Any) -> Any:
 
 
 @overload
-def convert(value: object, kind: type[T], *, strict: bool = True, from_attributes: bool = False) -> T: ...
+def convert[T](value: object, kind: type[T], *, strict: bool = True, from_attributes: bool = False) -> T: ...
 @overload
 def convert(value: object, kind: Any, *, strict: bool = True, from_attributes: bool = False) -> Any: ...
 def convert(value: object, kind: Any, *, strict: bool = True, from_attributes: bool = False) -> Any:
@@ -47,7 +45,7 @@ def convert(value: object, kind: Any, *, strict: bool = True, from_attributes: b
 
 
 @overload
-def json_decoder(kind: type[T]) -> msgspec.json.Decoder[T]: ...
+def json_decoder[T](kind: type[T]) -> msgspec.json.Decoder[T]: ...
 @overload
 def json_decoder(kind: Any) -> msgspec.json.Decoder[Any]: ...
 def json_decoder(kind: Any) -> msgspec.json.Decoder[Any]:
@@ -55,7 +53,7 @@ def json_decoder(kind: Any) -> msgspec.json.Decoder[Any]:
 
 
 @overload
-def msgpack_decoder(kind: type[T]) -> msgspec.msgpack.Decoder[T]: ...
+def msgpack_decoder[T](kind: type[T]) -> msgspec.msgpack.Decoder[T]: ...
 @overload
 def msgpack_decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]: ...
 def msgpack_decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:

@@ -3,13 +3,9 @@
 from collections.abc import Hashable, Mapping
 from itertools import compress
 from operator import is_not
-from typing import Generic, TypeVar
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 
-class Merged(Generic[K, V]):
+class Merged[K: Hashable, V]:
     """The union of one mapping per owner. While several owners have a key, the last one to add it decides."""
 
     def __init__(self) -> None:
@@ -45,12 +41,12 @@ class Merged(Generic[K, V]):
         return changed
 
 
-def find_replaced_keys(before: Mapping[str, V], now: Mapping[str, V]) -> list[str]:
+def find_replaced_keys[V](before: Mapping[str, V], now: Mapping[str, V]) -> list[str]:
     """The keys of `now` that `before` lacks, or has with another object. Runs no Python code for each key."""
-    return list(compress(now, map(is_not, now.values(), map(before.get, now))))
+    return list(compress(now, map(is_not, now.values(), map(before.get, now), strict=True)))
 
 
-class Seen(Generic[V]):
+class Seen[V]:
     """Finds the changes in a mapping of immutable objects, by identity."""
 
     def __init__(self) -> None:

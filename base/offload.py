@@ -9,12 +9,9 @@ import contextlib
 import threading
 from collections.abc import Callable
 from queue import SimpleQueue
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from base.supervise import to_its_end
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 _Job = tuple["asyncio.Future[Any]", Callable[[], Any]]
 
@@ -31,7 +28,7 @@ class Pool:
         """Jobs without a result."""
         self._closed = False
 
-    async def run(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+    async def run[**P, R](self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         """Run `function` in a thread.
 
         Cancellation: the caller stops waiting; the function runs to its end if it has begun, and otherwise not at all.
@@ -45,7 +42,7 @@ class Pool:
         self._jobs.put((future, lambda: function(*args, **kwargs)))
         return await future
 
-    async def clean_up(self, function: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> None:
+    async def clean_up[**P](self, function: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> None:
         """Like `run`, for `finally` blocks: the function runs to its end before a cancellation reaches the caller."""
         await to_its_end(self.run(function, *args, **kwargs))
         await asyncio.sleep(0)  # raises a cancellation that `to_its_end` has put off

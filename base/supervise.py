@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from base import taskhealth
 from base.backoff import backoff_delay
@@ -22,8 +22,7 @@ from base.taskhealth import Health
 from base.taskhealth import OnFailure as OnFailure
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
-Work = Callable[[], Coroutine[Any, Any, T]]
+type Work[T] = Callable[[], Coroutine[Any, Any, T]]
 
 BACKOFF_MIN_S: Final = 0.25
 BACKOFF_MAX_S: Final = 10.0
@@ -44,17 +43,17 @@ class TaskOwner:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closed = False
 
-    def spawn(self, work: Coroutine[Any, Any, T], *, name: str) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T], *, name: str) -> asyncio.Task[T]:
         """Start work that ends by itself. A failure is logged and reported, and the work is not repeated."""
         task = self._start(work, name)
         taskhealth.short.add(task)
         return task
 
-    def supervise(self, work: Work[T], *, name: str, on_failure: OnFailure) -> asyncio.Task[T]:
+    def supervise[T](self, work: Work[T], *, name: str, on_failure: OnFailure) -> asyncio.Task[T]:
         """Start long-lived work; see `run_supervised`."""
         return self._start(run_supervised(work, name=f"{self.name}/{name}", on_failure=on_failure), name)
 
-    def _start(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+    def _start[T](self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         if self._closed:
             work.close()
             raise RuntimeError(f"{self.name} is closed")
@@ -91,7 +90,7 @@ class TaskOwner:
             await asyncio.wait(tasks)
 
 
-async def run_supervised(
+async def run_supervised[T](
     work: Work[T], *, name: str, on_failure: OnFailure, expected: tuple[type[Exception], ...] = ()
 ) -> T:
     """Run `work` until it returns or the caller is cancelled, and apply `on_failure` whenever it fails.
@@ -124,7 +123,7 @@ async def run_supervised(
         del taskhealth.supervised[health]
 
 
-async def _run_once(work: Work[T], health: Health) -> asyncio.Task[T]:
+async def _run_once[T](work: Work[T], health: Health) -> asyncio.Task[T]:
     """Run `work` once, and return its finished task. The caller's cancellation is passed on, and raised afterwards."""
 
     async def run() -> T:
@@ -177,7 +176,7 @@ async def cancel_and_wait(task: asyncio.Task[Any]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def run_alongside(work: Coroutine[Any, Any, T]) -> AsyncIterator[asyncio.Task[T]]:
+async def run_alongside[T](work: Coroutine[Any, Any, T]) -> AsyncIterator[asyncio.Task[T]]:
     """Work during a block, cancelled at the block's end. Await the task to see its result."""
     task = asyncio.get_running_loop().create_task(work)
     try:
@@ -188,7 +187,7 @@ async def run_alongside(work: Coroutine[Any, Any, T]) -> AsyncIterator[asyncio.T
             task.exception()  # otherwise the loop complains of an error nobody has seen
 
 
-async def to_its_end(work: Coroutine[Any, Any, T]) -> T:
+async def to_its_end[T](work: Coroutine[Any, Any, T]) -> T:
     """For work that must not be left half done, or that runs in threads, which no cancellation stops.
 
     A caller cancelled meanwhile still gets the result, and can undo the work: the cancellation comes with the caller's

@@ -6,9 +6,6 @@ import contextlib
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeVar
-
-T = TypeVar("T")
 
 CHUNK_BYTES = 1 << 20
 
@@ -41,7 +38,7 @@ class Relay:
                 self._forward(from_daemon, to_client, lambda: position, note_response),
             )
 
-    async def _forward(
+    async def _forward[T](
         self,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,

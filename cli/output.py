@@ -96,7 +96,7 @@ def format_table(rows: Sequence[Sequence[str]]) -> str:
     """The first row has the titles."""
     cells = [[make_printable(cell) or "-" for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells)
+    return "\n".join("  ".join(map(str.ljust, row, widths, strict=True)).rstrip() for row in cells)
 
 
 def as_json(value: object) -> str:

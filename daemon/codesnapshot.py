@@ -51,7 +51,9 @@ class Snapshot:
         source = isal_zlib.decompress(compressed)
         if _has_content(file, source):
             return None
-        return spec_from_file_location(name, file, loader=_SnapshotLoader(name, file, source))
+        loader = _SnapshotLoader(name, file, source)
+        # typeshed asks for `load_module`, which Python 3.15 has removed.
+        return spec_from_file_location(name, file, loader=loader)  # type: ignore[arg-type]
 
 
 def install(root: Path) -> None:

@@ -2,17 +2,14 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from lab.paths import LabError
-
-T = TypeVar("T")
 
 DEADLINE_S = 120
 """For something that only has to happen. Hosts share the CPU, so a busy machine starts an engine very slowly."""
 
 
-def until(look: Callable[[], T | None], *, timeout_s: float, what: str, interval_s: float = 0.05) -> T:
+def until[T](look: Callable[[], T | None], *, timeout_s: float, what: str, interval_s: float = 0.05) -> T:
     """Call `look` until it returns something other than None or False, and return that. Raises LabError at the
     deadline."""
     deadline = time.monotonic() + timeout_s

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import msgspec
@@ -16,8 +16,6 @@ from api.errors import KIND_HEADER, Unavailable, Upstream
 
 HEAD_BYTES_MAX = 16 * 1024
 VERSION = "v1.44"
-
-T = TypeVar("T")
 
 
 async def iter_body(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
@@ -57,7 +55,7 @@ class AsyncClient:
         async with response:
             yield response
 
-    async def call(self, method: str, path: str, kind: type[T], body: object = None, *, query: str = "") -> T:
+    async def call[T](self, method: str, path: str, kind: type[T], body: object = None, *, query: str = "") -> T:
         """`body` is sent as JSON. Raises the daemon's error as its kind."""
         data = b"" if body is None else msgspec.json.encode(body)
         async with self.request(method, path, query=query, body=data) as response:

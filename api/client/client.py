@@ -7,7 +7,7 @@ import select
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from http import HTTPStatus
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -21,7 +21,6 @@ from api.client.transport import CONNECT_S, Transport, transport_for
 from api.errors import KIND_HEADER, Unavailable
 from api.types.levels import LEVEL, LEVEL_HEADER
 
-T = TypeVar("T")
 Headers = Mapping[str, str]
 
 VERSION: Final = "/v1.55"
@@ -84,10 +83,10 @@ class Client:
             self._connection.close()
             self._connection = None
 
-    def get(self, path: str, kind: type[T], headers: Headers | None = None, /, **query: object) -> T:
+    def get[T](self, path: str, kind: type[T], headers: Headers | None = None, /, **query: object) -> T:
         return decode(self.request("GET", path, None, headers, **query), kind)
 
-    def post(
+    def post[T](
         self, path: str, kind: type[T], body: object = None, headers: Headers | None = None, /, **query: object
     ) -> T:
         return decode(self.request("POST", path, body, headers, **query), kind)

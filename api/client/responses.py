@@ -1,13 +1,11 @@
 """Turns responses into `api.types` and error kinds. Pure."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from api import errors
 from base import decoding
-
-T = TypeVar("T")
 
 _KINDS: Final = {kind.__name__: kind for kind in errors.KINDS}
 _BY_STATUS: Final[dict[int, type[errors.ShoalError]]] = {
@@ -35,7 +33,7 @@ def error_of(status: int, kind: str | None, content: bytes) -> errors.ShoalError
     return (_KINDS.get(kind or "") or _BY_STATUS.get(status, errors.Internal))(message or f"status {status}")
 
 
-def decode(content: bytes, kind: type[T]) -> T:
+def decode[T](content: bytes, kind: type[T]) -> T:
     """Raises Upstream."""
     try:
         return decoding.from_json(content.strip() or b"null", kind)

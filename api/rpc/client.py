@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import grpc
 
@@ -10,9 +10,6 @@ from api.errors import Unavailable
 from api.rpc.errors import NoResponse, from_rpc
 from api.rpc.methods import MESSAGE_BYTES_MAX, Method
 from base.supervise import run_alongside
-
-Req = TypeVar("Req")
-Resp = TypeVar("Resp")
 
 CONNECT_S = 5.0
 """For a single try to connect. TCP, TLS and the first frames take four round trips, and a lost packet costs a second. A
@@ -38,7 +35,9 @@ FREE_MAX = 64
 """Idle streams to a peer, kept for the next calls."""
 
 
-async def call(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Req, *, timeout: float) -> Resp:
+async def call[Req, Resp](
+    channel: grpc.aio.Channel, method: Method[Req, Resp], request: Req, *, timeout: float
+) -> Resp:
     """A unary call.
 
     Raises:
@@ -64,7 +63,9 @@ async def call(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Re
         invocation.cancel()
 
 
-async def call_stream(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Req) -> AsyncGenerator[Resp]:
+async def call_stream[Req, Resp](
+    channel: grpc.aio.Channel, method: Method[Req, Resp], request: Req
+) -> AsyncGenerator[Resp]:
     """A request with a stream of responses. Closing the generator (contextlib.aclosing) cancels the call."""
     invoke = channel.unary_stream(method.path)(method.encode(request))
     try:
@@ -76,7 +77,7 @@ async def call_stream(channel: grpc.aio.Channel, method: Method[Req, Resp], requ
         invoke.cancel()
 
 
-class Exchange(Generic[Req, Resp]):
+class Exchange[Req, Resp]:
     """Calls of an EXCHANGE method, a single call at a time. The first call begins the stream; after an error the stream
     is of no use."""
 
@@ -113,7 +114,7 @@ class Exchange(Generic[Req, Resp]):
             self._stream.cancel()
 
 
-class Exchanges(Generic[Req, Resp]):
+class Exchanges[Req, Resp]:
     """Calls of an EXCHANGE method to a peer, many at a time: each takes a free stream, or opens a new stream, and
     leaves it to the next call. Owns the channel."""
 

@@ -1,14 +1,11 @@
 """Declarations of RPC methods: a path, a shape, and the types on both ends. No generated code."""
 
 import enum
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
 from base import decoding
-
-Req = TypeVar("Req")
-Resp = TypeVar("Resp")
 
 MESSAGE_BYTES_MAX = 4 * 1024 * 1024
 """The sender must cut larger messages (snapshots go in chunks, assignments in batches)."""
@@ -23,7 +20,7 @@ class Shape(enum.Enum):
     several turns of the server's event loop: too much for a thousand calling nodes."""
 
 
-class Method(Generic[Req, Resp]):
+class Method[Req, Resp]:
     """`Method("/shoal.Dispatcher/Heartbeat", HeartbeatRequest, HeartbeatResponse)`; immutable, made once."""
 
     def __init__(self, path: str, request: type[Req], response: type[Resp], shape: Shape = Shape.UNARY) -> None:

@@ -5,7 +5,7 @@ import contextlib
 import logging
 import re
 from collections.abc import Awaitable, Callable, Collection
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from aiohttp import web
@@ -30,7 +30,6 @@ from base.text import parse_whole_number
 log = logging.getLogger(__name__)
 _LONG_NUMBER = re.compile(rb"[0-9]{19}")
 
-T = TypeVar("T")
 JSON_BODY_BYTES_MAX = 16 * 1024 * 1024
 BODY_END_S = 1.0
 """How long a hijack waits for the end of an unread body. Some clients never end it, and wait for the response."""
@@ -50,7 +49,7 @@ class Route(msgspec.Struct, frozen=True):
     """`{name}` may hold slashes, too. For a released route, whose `path` is a label of metrics and cannot change."""
 
 
-async def read_json(request: web.Request, kind: type[T], *, optional: bool = False) -> T:
+async def read_json[T](request: web.Request, kind: type[T], *, optional: bool = False) -> T:
     """The body as `kind`. Raises InvalidArgument naming the field (also for an empty body, unless `optional`), and
     NotSupported for a field of Docker's that can't be served here."""
     data = await body_of(request)
@@ -73,7 +72,7 @@ def _check_integers(value: Any, path: str) -> None:
             _check_integers(element, f"{path}[{at}]")
 
 
-def decode_json(request: web.Request, data: bytes, kind: type[T]) -> T:
+def decode_json[T](request: web.Request, data: bytes, kind: type[T]) -> T:
     """A body, or a part of one, at the request's API version. Raises as `read_json`."""
     unknown: list[lenient.UnknownKey] = []
     try:

@@ -13,15 +13,13 @@ from __future__ import annotations
 import base64
 from collections.abc import Hashable, Iterable
 from functools import cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from msgspec import inspect
 
 from api.types.since import Version, life_of
 from base import decoding
-
-T = TypeVar("T")
 
 
 class UnknownKey(msgspec.Struct, frozen=True):
@@ -45,7 +43,7 @@ class _Reader(msgspec.Struct, frozen=True):
         return life.for_all or life.has(self.version)
 
 
-def decode(data: bytes, kind: type[T], unknown: list[UnknownKey] | None = None, version: Version | None = None) -> T:
+def decode[T](data: bytes, kind: type[T], unknown: list[UnknownKey] | None = None, version: Version | None = None) -> T:
     """JSON text as `kind`. Raises msgspec's errors, which name the field. Keys without a field go to `unknown`, and so
     do fields newer than `version`."""
     plain, shape = msgspec.json.decode(data), _type_info(cast(Hashable, kind))

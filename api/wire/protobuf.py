@@ -11,7 +11,7 @@ import types
 import typing
 from collections.abc import Callable, Iterator
 from functools import cache
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -24,9 +24,6 @@ _TEXT = ("utf-8", "surrogateescape")
 
 class Message(msgspec.Struct, kw_only=True):
     """Every field has a default. A field with its default value is not sent."""
-
-
-M = TypeVar("M", bound=Message)
 
 
 class _Kind(NamedTuple):
@@ -66,7 +63,7 @@ def encode(message: Message) -> bytes:
     return bytes(out)
 
 
-def decode(kind: type[M], data: bytes) -> M:
+def decode[M: Message](kind: type[M], data: bytes) -> M:
     """Decode a message. Raises InvalidArgument for invalid data."""
     try:
         return _decode_message(kind, data)
@@ -74,7 +71,7 @@ def decode(kind: type[M], data: bytes) -> M:
         raise InvalidArgument(f"invalid {kind.__name__}: {error}") from None
 
 
-def _decode_message(cls: type[M], data: bytes) -> M:
+def _decode_message[M: Message](cls: type[M], data: bytes) -> M:
     """Decode a message. Plain fields are decoded in this function for speed: a build context has tens of thousands of
     small messages."""
     plain, at, end = _plain_field_decoders(cls), 0, len(data)
@@ -98,7 +95,7 @@ def _decode_message(cls: type[M], data: bytes) -> M:
     return cls(**values)
 
 
-def _decode_rest(cls: type[M], data: bytes, values: dict[str, Any]) -> None:
+def _decode_rest[M: Message](cls: type[M], data: bytes, values: dict[str, Any]) -> None:
     """Decode all other kinds of fields."""
     known = _fields_by_number(cls)
     for number, wire, value in _iter_raw_fields(data):

@@ -3,13 +3,13 @@
 import operator
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from urllib.parse import quote_plus
 
 from base.gotemplate.errors import Failed
 from base.gotemplate.values import Record, format_value, go_print, go_printf, go_type_name, is_truthy
 
-Function: TypeAlias = Callable[..., object]
+type Function = Callable[..., object]
 
 
 def _same(first: object, *others: object) -> bool:

@@ -1,7 +1,7 @@
 """Parses a template into a tree."""
 
 from collections.abc import Container, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -47,7 +47,7 @@ class Pipe(msgspec.Struct, frozen=True):
     """Whether these variables begin here."""
 
 
-Operand: TypeAlias = Constant | Dot | Variable | Function | Field | Pipe
+type Operand = Constant | Dot | Variable | Function | Field | Pipe
 
 
 class Show(msgspec.Struct, frozen=True):
@@ -78,7 +78,7 @@ class Jump(msgspec.Struct, frozen=True):
     """`break` or `continue`."""
 
 
-Node: TypeAlias = str | Show | Branch | Include | Jump
+type Node = str | Show | Branch | Include | Jump
 
 
 def parse(text: str, functions: Container[str]) -> dict[str, Sequence[Node]]:

@@ -3,13 +3,11 @@
 import asyncio
 import socket
 import struct
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 
 from base import decoding
-
-T = TypeVar("T")
 
 MESSAGE_BYTES_MAX = 20 * 1024 * 1024
 """More than the largest body of a request to the API."""
@@ -35,7 +33,7 @@ class Channel:
         self._writer.write(_LENGTH.pack(len(data)) + data)
         await self._writer.drain()
 
-    async def receive(self, kind: type[T]) -> T:
+    async def receive[T](self, kind: type[T]) -> T:
         """The next message. Raises ConnectionError, also for a message that is none."""
         try:
             (length,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))

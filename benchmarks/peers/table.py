@@ -42,4 +42,4 @@ def render(samples: Samples, systems: Sequence[str], turns: int) -> str:
         lines.append([name, *(cell(row.get(system, ()), turns) for system in systems), verdict(row)])
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     lines.insert(1, ["-" * width for width in widths])
-    return "\n".join(f"| {' | '.join(map(str.ljust, line, widths))} |" for line in lines)
+    return "\n".join(f"| {' | '.join(map(str.ljust, line, widths, strict=True))} |" for line in lines)

@@ -12,7 +12,6 @@ import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -30,7 +29,6 @@ AIMS = {cluster.HTTPS_ROW: 1.03, cpu.CLIENT_ROW: 0.6, cpu.DAEMON_ROW: 0.3, cpu.P
 WARM_UP = 2
 THIS = "this commit"
 
-T = TypeVar("T")
 Programs = Mapping[str, Sequence[str]]
 """The command of each version's daemon; empty for this commit's."""
 Rows = dict[str, dict[str, list[float]]]
@@ -161,7 +159,7 @@ def _sites(programs: Programs, *, workers: int) -> Iterator[dict[str, Swarm]]:
         yield sites
 
 
-def _in_turns(
+def _in_turns[T](
     subjects: Mapping[str, T], measure: Callable[[T, int], dict[str, float]], turns: int, warm_up: int = WARM_UP
 ) -> Rows:
     rows: Rows = {}

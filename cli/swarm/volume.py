@@ -6,7 +6,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -33,8 +33,6 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import service_named
 from cli.swarm.stacks import remove
 from cli.swarm.volumestart import lacks_build, onward_move, start_failure
-
-T = TypeVar("T")
 
 PATIENCE_S: Final = 60.0
 """How long a command that waits goes on without a response, as during a leader election."""
@@ -150,12 +148,12 @@ def _build_parser() -> Parser:
     return parser
 
 
-def _post(client: Client, path: str, kind: type[T], body: object) -> T:
+def _post[T](client: Client, path: str, kind: type[T], body: object) -> T:
     with client.timeout(None):
         return client.post(f"/swarm/volumes{path}", kind, body)
 
 
-def _poll_resource(client: Client, path: str, kind: type[T], **query: object) -> T:
+def _poll_resource[T](client: Client, path: str, kind: type[T], **query: object) -> T:
     """A new leader may not know a transfer yet."""
     poll = Poll(PATIENCE_S)
     while True:

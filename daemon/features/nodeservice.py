@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from api.errors import Forbidden, ShoalError, Unavailable
 from api.rpc.swarm_methods import MANAGER
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from worker.distribution.link import Peers
     from worker.peers.stream import PeerStream
 
-T = TypeVar("T")
 Handler = Callable[["PeerStream"], Awaitable[None]]
 
 WAIT_S: Final = 5.0
@@ -99,7 +98,7 @@ class Nodes:
 
 
 @dataclass(frozen=True)
-class Responses(Generic[T]):
+class Responses[T]:
     """Both lists are sorted by the nodes' names."""
 
     results: list[tuple[Node, T]]
@@ -109,7 +108,9 @@ class Responses(Generic[T]):
         return [MissingNode(node=node.shown_name, reason=reason) for node, reason in self.failures]
 
 
-async def ask_all(asked: Iterable[Node], ask: Callable[[Node], Awaitable[T]], limit_s: float = WAIT_S) -> Responses[T]:
+async def ask_all[T](
+    asked: Iterable[Node], ask: Callable[[Node], Awaitable[T]], limit_s: float = WAIT_S
+) -> Responses[T]:
     """Asks the nodes at the same time. One that fails or is late does not keep the others' results from the caller."""
     responses: Responses[T] = Responses([], [])
 
@@ -127,7 +128,7 @@ async def ask_all(asked: Iterable[Node], ask: Callable[[Node], Awaitable[T]], li
     return responses
 
 
-async def run_with_timeout(limit_s: float, work: Awaitable[T]) -> T:
+async def run_with_timeout[T](limit_s: float, work: Awaitable[T]) -> T:
     try:
         async with asyncio.timeout(limit_s):
             return await work

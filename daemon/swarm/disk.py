@@ -2,12 +2,8 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
 
 from base.supervise import to_its_end
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class Disk:
@@ -16,7 +12,7 @@ class Disk:
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
 
-    async def run(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+    async def run[**P, R](self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         """A cancellation waits for the end, so that no write can follow the removal of the files."""
 
         async def in_turn() -> R:

@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -39,8 +38,6 @@ DEPLOY = ("deploy", f"--file={FILE}", "--prune", "--no-build", "--no-project-mou
 """The web UI builds no images, and the project's directory is a temporary one."""
 WITHOUT_COMPOSE = "Docker Compose 2 is not installed for all users of this host"
 SERVICE_ROLLBACK = ". To undo the update of a service now, run docker service rollback SERVICE"
-
-T = TypeVar("T")
 
 
 class StackFile(Api):
@@ -281,7 +278,7 @@ class Stacks:
         await asyncio.to_thread(self._threads.close)  # not on the event loop: a command may be waiting for the API
         await asyncio.to_thread(self._probes.close)
 
-    async def _run_in_thread(self, command: Callable[[threading.Event], T]) -> T:
+    async def _run_in_thread[T](self, command: Callable[[threading.Event], T]) -> T:
         """Run a command in a thread of this class: a compose file can make the CLI block, for example on a pipe.
 
         Cancellation kills the CLI.

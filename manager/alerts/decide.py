@@ -24,7 +24,7 @@ from base.clock import NS, rfc3339nano
 from manager.alerts.formats import format_title
 from manager.problems.outages import is_down
 from manager.problems.starttimes import StartTimes
-from manager.spec.checks import CHECKS, Entry, check_of, damage_first, problem_key
+from manager.spec.checks import CHECKS, check_of, damage_first, problem_key
 from manager.store.view import View
 
 REPEAT_NS: Final = 24 * 3600 * NS
@@ -185,7 +185,7 @@ def _list_open_faults(view: View, incidents: Mapping[str, Incident], times: Star
     return list(sentences)[:STILL_OPEN_MAX]
 
 
-def _shorten_problem(problem: Entry) -> Entry:
+def _shorten_problem[Entry: ProblemEntry](problem: Entry) -> Entry:
     """Also without what an error quotes: a receiver gets no more than a reader."""
     what, hint = (without_logins(text)[:TEXT_MAX] for text in (problem.what, problem.hint))
     why = problem_reason(problem.key, problem.why)[:TEXT_MAX]

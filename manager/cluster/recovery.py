@@ -7,7 +7,7 @@ The leader puts the other managers' records right (`Membership._demote_removed_m
 import sqlite3
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -28,8 +28,6 @@ from raft.storage.sqlite import SqliteStorage
 
 if TYPE_CHECKING:
     from manager.store.store import Batch
-
-T = TypeVar("T")
 
 
 def check_log(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> int:
@@ -154,7 +152,7 @@ def drop_pending_verdicts(state_dir: Path, clock: Clock, sealer: KeySealer | Non
     _append_to_log(state_dir, clock, sealer, drop)
 
 
-def _append_to_log(state_dir: Path, clock: Clock, sealer: KeySealer | None, change: Callable[[Batch], T]) -> T:
+def _append_to_log[T](state_dir: Path, clock: Clock, sealer: KeySealer | None, change: Callable[[Batch], T]) -> T:
     from manager.store.store import Batch, Store, encode_batch  # late: a worker does not load the store
     from manager.store.transitions import Component
 

@@ -4,7 +4,7 @@
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from api.errors import InvalidArgument, NotFound
 from api.types.objects import Node, NodeState, Service, Task, TaskState
@@ -19,7 +19,6 @@ class HasId(Protocol):
     def id(self) -> str: ...
 
 
-T = TypeVar("T", bound=HasId)
 Filters = Mapping[str, Sequence[str]]
 _LABELS = frozenset({"label", "node.label"})
 
@@ -56,7 +55,7 @@ def hostname_of(node: Node) -> str:
     return node.description.hostname if node.description is not None else ""
 
 
-def find_by_prefix(noun: str, items: Iterable[T], ref: str, how: str = "") -> T:
+def find_by_prefix[T: HasId](noun: str, items: Iterable[T], ref: str, how: str = "") -> T:
     """The only item with this prefix of its id. Raises NotFound, InvalidArgument; `how` ends the latter's words."""
     by_id = {item.id: item for item in items}
     matches = with_prefix(ref, by_id)
@@ -155,7 +154,9 @@ def _is_up_to_date(view: View, task: Task) -> bool:
     return service is not None and specs_equal(task.spec, service.spec.task_template)
 
 
-def _apply_filters(items: Iterable[T], filters: Filters, tests: Mapping[str, Callable[[T, str], bool]]) -> list[T]:
+def _apply_filters[T: HasId](
+    items: Iterable[T], filters: Filters, tests: Mapping[str, Callable[[T, str], bool]]
+) -> list[T]:
     """The items that pass every filter. Several values of a filter are alternatives, but several labels are all asked
     for: `docker stack services` adds the stack's label to the user's."""
     unknown = set(filters) - set(tests)

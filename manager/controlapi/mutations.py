@@ -4,7 +4,7 @@ Each `_x` function gets the batch and the operation: it checks against the state
 """
 
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -37,8 +37,6 @@ from manager.store.transitions import Component
 from manager.store.view import View
 from manager.updates import revisions
 from manager.wireguard.plans import check_promotion
-
-T = TypeVar("T")
 
 
 class RaftMembers(Protocol):
@@ -73,7 +71,7 @@ class Mutations:
             ops.UpdateCluster: self.update_cluster,
         }
 
-    async def _update_store(self, change: Callable[[Batch], T]) -> T:
+    async def _update_store[T](self, change: Callable[[Batch], T]) -> T:
         return await self._store.update(Component.CONTROL_API, change)
 
     # --- services -----------------------------------------------------------------------------------------------

@@ -8,7 +8,6 @@ import hmac
 import re
 from collections.abc import Callable, Mapping, Sequence
 from itertools import chain
-from typing import TypeVar
 
 import msgspec
 
@@ -39,7 +38,6 @@ LABEL_BYTES_MAX = 100_000
 assert max(DATA_BYTES.values()) + 2 * LABEL_BYTES_MAX < TRANSACTION_BYTES_MAX
 
 _NAME = re.compile(r"[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?", re.ASCII)
-T = TypeVar("T")
 
 
 class DependencyMutations:
@@ -51,7 +49,7 @@ class DependencyMutations:
     def handlers(self) -> ops.Handlers:
         return {ops.CreateDependency: self.create, ops.UpdateDependency: self.update, ops.RemoveDependency: self.remove}
 
-    async def _update_store(self, change: Callable[[Batch], T]) -> T:
+    async def _update_store[T](self, change: Callable[[Batch], T]) -> T:
         return await self._store.update(Component.CONTROL_API, change)
 
     async def create(self, operation: ops.CreateDependency) -> str:

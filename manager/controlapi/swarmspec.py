@@ -1,6 +1,6 @@
 """Changes of the swarm's spec. Pure but for new keys."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -11,8 +11,6 @@ from ca.autolock import new_unlock_key
 from manager.controlapi import validate
 from manager.controlapi.defaults import with_defaults
 from manager.controlapi.rootca import apply_rotation_request, check_external
-
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 def with_spec(cluster: Cluster, requested: SwarmSpec, now_ns: int, *, rotate_unlock_key: bool = False) -> Cluster:
@@ -27,7 +25,7 @@ def with_spec(cluster: Cluster, requested: SwarmSpec, now_ns: int, *, rotate_unl
     return apply_rotation_request(changed, cluster.spec.ca_config, requested.ca_config, now_ns)
 
 
-def merged(present: S, requested: S) -> S:
+def merged[S: msgspec.Struct](present: S, requested: S) -> S:
     """`present` with the settings that `requested` has, for a client that could not read them first. Such a client
     sends `false` for a setting that its user has not named, so this never turns autolock off. Labels are added."""
     defaults, changes = type(requested)(), dict[str, Any]()

@@ -5,7 +5,6 @@ Source: v1.24 sections 3.7 to 3.10; texts are dockerd's, if clients know them.
 
 import ipaddress
 import re
-from typing import TypeVar
 
 import msgspec
 
@@ -38,7 +37,6 @@ from base.clock import NS
 from manager.labels.definitions import moves_a_minute
 from manager.labels.validate import check_labels
 
-S = TypeVar("S", bound=msgspec.Struct)
 NAME_LENGTH_MAX = 63
 NANO_CPUS_MIN = 1_000_000
 HEALTH_TIME_MIN_NS = 1_000_000
@@ -94,7 +92,7 @@ def _labels_to_check(spec: ServiceSpec, before: ServiceSpec | None) -> dict[str,
     return spec.labels | {BACKUP_REPOSITORY: "s3:unchanged/location"}
 
 
-def default_empty_choices(part: S) -> S:
+def default_empty_choices[S: msgspec.Struct](part: S) -> S:
     """Clients send an empty text for an unchosen word (`Order`, `Protocol`): it means the same as none."""
     fields = fields_of(type(part))
     unsaid = {field.name: field.default for field in fields if field.default and getattr(part, field.name) == ""}

@@ -4,7 +4,6 @@ A node takes the parts of a message together: a complete assignment is complete 
 """
 
 from collections.abc import Iterator
-from typing import TypeVar
 
 import msgspec
 
@@ -16,8 +15,6 @@ from api.types.secret import Dependency
 PART_BYTES = 1_000_000
 """A part grows until it passes this size. A message may have 4 MiB. The store's transaction limit of 1.5 MB bounds a
 single item, and `networks.ROUTES_BYTES_MAX` what is derived for a service."""
-
-T = TypeVar("T", Task, OverlayService, Dependency)
 
 
 def split_message(message: AssignmentsMessage, part_bytes: int = PART_BYTES) -> Iterator[AssignmentsMessage]:
@@ -39,7 +36,7 @@ def split_message(message: AssignmentsMessage, part_bytes: int = PART_BYTES) -> 
     yield msgspec.structs.replace(empty, more=False)
 
 
-def _group_by_size(items: list[T], part_bytes: int) -> list[list[T]]:
+def _group_by_size[T: (Task, OverlayService, Dependency)](items: list[T], part_bytes: int) -> list[list[T]]:
     runs: list[list[T]] = []
     remaining = 0
     for item in items:

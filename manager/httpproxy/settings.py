@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
@@ -22,8 +22,6 @@ from manager.httpproxy.checks import check_ports
 from manager.httpproxy.routes import config_of, routed_services
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-
-T = TypeVar("T")
 
 SUBNETS_MAX: Final = 50
 """HAProxy reads at most 64 words in a line."""
@@ -150,7 +148,7 @@ def apply_change(config: HttpConfig, change: HttpSettingsChange) -> HttpConfig:
     )
 
 
-def _new_or_present(new: T | None, present: T) -> T:
+def _new_or_present[T](new: T | None, present: T) -> T:
     return present if new is None else new
 
 

@@ -2,7 +2,7 @@
 
 import posixpath
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument
 from api.rules.labels import httplabels
@@ -27,8 +27,6 @@ from base.clock import NS
 from manager.cron import schedule as cron
 from manager.labels.definitions import MOVE, is_replicated, parse_bounded_duration, stays_with_data
 from manager.store.view import View
-
-T = TypeVar("T")
 
 KEEP_OLD: Final = "shoal.volumes.keep-old"
 MAX_FREEZE: Final = "shoal.volumes.max-freeze"
@@ -124,7 +122,7 @@ def backup_policy(labels: Mapping[str, str]) -> BackupPolicy | None:
     )
 
 
-def _parse_label(label: str, parse: Callable[[str], T], text: str) -> T:
+def _parse_label[T](label: str, parse: Callable[[str], T], text: str) -> T:
     try:
         return parse(text)
     except InvalidArgument as error:

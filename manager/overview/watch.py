@@ -8,7 +8,6 @@ about an object is right, and a reader just replaces the object.
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -48,7 +47,6 @@ BEHIND_BYTES = 64 * 1024 * 1024
 """A reader with more unread messages begins again."""
 
 _encode = msgspec.json.Encoder().encode
-T = TypeVar("T")
 
 
 class OverviewWatch:
@@ -252,5 +250,5 @@ class _Reader:
         return data
 
 
-def _split_into_parts(items: Sequence[T], size: int) -> Iterable[Sequence[T]]:
+def _split_into_parts[T](items: Sequence[T], size: int) -> Iterable[Sequence[T]]:
     return (items[at : at + size] for at in range(0, len(items), size))

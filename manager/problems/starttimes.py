@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.types.overview import DOWN, FAULT, WARNING, Problem, ProblemEntry, flatten_problems
 from base.clock import NS, rfc3339nano
-from manager.spec.checks import CHECKS, Entry, check_of
+from manager.spec.checks import CHECKS, check_of
 
 RETURN_NS: Final = 60 * NS
 """A problem that returns within this time is the same problem, unless it was expected, as a reboot is."""
@@ -93,7 +93,7 @@ class StartTimes:
         """The grouped problems, each since its first failure. A rule takes up to minutes to be sure of an outage, but
         people search the logs for its beginning. Grace periods still count from the first listing."""
 
-        def backdate(problem: Entry) -> Entry:
+        def backdate[Entry: ProblemEntry](problem: Entry) -> Entry:
             key = _first_failure(problem.key)
             if key not in self.times:
                 # Only a new problem is backdated: a resolution must repeat the start that was sent.

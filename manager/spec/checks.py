@@ -1,7 +1,7 @@
 """The checks that find problems, and the constructors that give each problem its key and severity. Pure."""
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -110,8 +110,6 @@ DAMAGE: Final = (
 )
 """The checks that say what users lose, the worst first. The others mostly say why."""
 
-Entry = TypeVar("Entry", bound=ProblemEntry)
-
 
 def problem_key(check: str, *parts: str) -> str:
     return "/".join(filter(None, (check, *parts)))
@@ -121,7 +119,7 @@ def check_of(problem: ProblemEntry) -> str:
     return problem.key.partition("/")[0]
 
 
-def damage_first(problems: Iterable[Entry]) -> list[Entry]:
+def damage_first[Entry: ProblemEntry](problems: Iterable[Entry]) -> list[Entry]:
     def rank(problem: Entry) -> tuple[bool, int]:
         check = check_of(problem)
         return problem.level != DOWN, DAMAGE.index(check) if check in DAMAGE else len(DAMAGE)

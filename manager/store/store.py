@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -25,8 +25,6 @@ from manager.store.tables import TABLE_OF, StoreObject, encode
 from manager.store.transitions import Component
 from manager.store.view import View
 from manager.store.watch import QUEUE_CHANGES_MAX, Watch, WatchHub
-
-T = TypeVar("T")
 
 TRANSACTION_BYTES_MAX = 1_500_000
 """A proposal must fit into an RPC message with room to spare; loops split larger batches."""
@@ -162,7 +160,7 @@ class Store:
         """Changes from now on. Opened before the first scan, a watch misses nothing."""
         return self._hub.watch(tables, limit)
 
-    async def update(self, component: Component, change: Callable[[Batch], T]) -> T:
+    async def update[T](self, component: Component, change: Callable[[Batch], T]) -> T:
         """Run `change`, at once, on the state after all earlier writes, and commit its puts; nothing put, nothing
         proposed.
 

@@ -1,7 +1,7 @@
 """The store's kinds of objects, and their indexes. A table for each kind; objects are frozen."""
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -18,7 +18,7 @@ from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
 from base import decoding
 
-StoreObject: TypeAlias = (
+type StoreObject = (
     Cluster
     | Node
     | Service

@@ -2,48 +2,16 @@
 reads is consistent."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from api.rules.access.grants import Scope
 from api.rules.labels.httplabels import HOST
-from api.types.access import ApiClient, ClientAuthority
-from api.types.alerts import AlertReceiver, AlertSettings
-from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
-from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState, WireGuardConfig
+from api.types.access import ApiClient
+from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState
 from api.types.secret import Config, Kind, Secret
 from api.types.site import SITE_ID, SiteBackup, SiteRestore
-from api.types.stacks import StackLock, StackRevision
-from api.types.values import StackValues
-from api.types.volumelocations import DataLocation
-from api.types.volumesets import VolumeSet
 from manager.store.addresses import AddressUse
 from manager.store.memory import Tables
-from manager.store.tables import TABLE_OF, Table, slot_key
-
-T = TypeVar(
-    "T",
-    Cluster,
-    Node,
-    Service,
-    Task,
-    SwarmNetwork,
-    Attachment,
-    HttpConfig,
-    HttpCertificate,
-    HttpAccessControl,
-    VolumeSet,
-    DataLocation,
-    StackLock,
-    StackRevision,
-    StackValues,
-    AlertReceiver,
-    AlertSettings,
-    WireGuardConfig,
-    ApiClient,
-    ClientAuthority,
-    SiteBackup,
-    SiteRestore,
-)
+from manager.store.tables import TABLE_OF, StoreObject, Table, slot_key
 
 
 class View:
@@ -67,14 +35,14 @@ class View:
         """Of all networks so far, also removed ones."""
         return self._tables.addresses.highest_vni
 
-    def get(self, kind: type[T], item_id: str) -> T | None:
+    def get[T: StoreObject](self, kind: type[T], item_id: str) -> T | None:
         item: T | None = self._tables.rows[TABLE_OF[kind].name].get(item_id)
         return item
 
-    def all(self, kind: type[T]) -> list[T]:
+    def all[T: StoreObject](self, kind: type[T]) -> list[T]:
         return self._tables.rows[TABLE_OF[kind].name].all()
 
-    def by_id(self, kind: type[T]) -> Mapping[str, T]:
+    def by_id[T: StoreObject](self, kind: type[T]) -> Mapping[str, T]:
         """As `all`, without a copy: valid until the next change."""
         return self._tables.rows[TABLE_OF[kind].name].all_by_id()
 

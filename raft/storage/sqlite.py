@@ -13,7 +13,6 @@ from contextlib import closing, contextmanager
 from hashlib import blake2b
 from itertools import chain
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -24,7 +23,6 @@ from raft.errors import StorageCorrupt
 from raft.storage.encryption import Plain, Sealer
 from raft.storage.highwater import HighWaterFile, HighWaterMark
 
-T = TypeVar("T")
 FORMAT = 2
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS entries (
@@ -279,7 +277,7 @@ class SqliteStorage:
             raise StorageCorrupt(f"{self.path}: format {state.format} is not known to this version")
         return state
 
-    def _load_record(self, name: str, kind: type[T], sealer: Sealer | None) -> T | None:
+    def _load_record[T](self, name: str, kind: type[T], sealer: Sealer | None) -> T | None:
         with closing(self._db.execute("SELECT data, sum FROM records WHERE name = ?", (name,))) as rows:
             row = rows.fetchone()
         if row is None:

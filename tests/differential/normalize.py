@@ -6,9 +6,8 @@ nothing in place of either, still differs.
 
 import json
 import re
-from typing import TypeAlias
 
-Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | None"
+type Json = dict[str, Json] | list[Json] | str | int | float | bool | None
 
 _TIME = r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?(?: ?(?:Z|[+-]\d\d:?\d\d))?(?: (?:UTC|[A-Z]{3}))?"
 _ZERO = "0001-01-01T00:00:00Z"

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 from pyroute2 import IPRoute
@@ -25,7 +24,6 @@ from worker.engine.networks.overlay.esp import SETTLED_S, Esp, XfrmSocket, probe
 from worker.engine.networks.overlay.sendingkeys import Kernel
 from worker.engine.syscalls import netns
 
-T = TypeVar("T")
 MARKER = b"never to be seen"
 PORT = 4000
 
@@ -56,7 +54,7 @@ class Host:
     def overlay(self) -> Path:
         return self.directory / "overlay"
 
-    def daemon(self, work: Callable[[Esp, Clock], Awaitable[T]]) -> T:
+    def daemon[T](self, work: Callable[[Esp, Clock], Awaitable[T]]) -> T:
         """Something that happens while a daemon lives, from its start to its end."""
 
         async def life() -> T:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from datetime import datetime
 from http.client import HTTPException
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from lab import swarm
@@ -27,8 +27,6 @@ from tests.site.client import HOST, Client
 from tests.site.results import Run, since_last_failure
 from tests.support.deploy import Project
 from tests.support.https import Pebble, shoald
-
-T = TypeVar("T")
 
 STACK = Path(__file__).parent / "stack"
 MANAGERS = ("m1", "m2", "m3")
@@ -177,7 +175,7 @@ class Site:
 
     # ---- waiting ----
 
-    def wait(self, condition: Callable[[], T | None], what: str) -> T:
+    def wait[T](self, condition: Callable[[], T | None], what: str) -> T:
         """As `lab.wait.until`. API errors are retried: there is no leader during an election."""
         errors: list[LabError] = []
 

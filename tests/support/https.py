@@ -12,15 +12,13 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from lab.lab import Lab
 from lab.paths import HTTP_TOOLS, run_dir
 from manager.httpproxy import x509
 from tests.support.waiting import until
 from worker.engine.syscalls import netns
-
-T = TypeVar("T")
 
 OUTSIDE = "registry"
 """The lab host that is no node. Clients and Pebble run there."""
@@ -33,7 +31,7 @@ class Response(NamedTuple):
     certificate: bytes
 
 
-def outside(lab: Lab, work: Callable[[], T]) -> T:
+def outside[T](lab: Lab, work: Callable[[], T]) -> T:
     """Run `work` in the network namespace of `OUTSIDE`."""
     return netns.call(Path(f"/proc/{lab.host(OUTSIDE).init.pid}/ns/net"), work)
 

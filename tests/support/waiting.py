@@ -6,16 +6,14 @@ That it happens in time is another test: it has the marker `timed`, passes its o
 import asyncio
 import inspect
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from lab import wait
-
-T = TypeVar("T")
 
 DEADLINE_S = wait.DEADLINE_S
 
 
-def until(
+def until[T](
     look: Callable[[], T | None], *, what: str = "a condition", timeout_s: float = DEADLINE_S, interval_s: float = 0.05
 ) -> T:
     """Calls `look` until it returns something other than None or False, and returns that. Raises LabError."""

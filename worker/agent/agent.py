@@ -14,7 +14,7 @@ from pathlib import Path
 import grpc
 
 from api.errors import ShoalError, Unavailable
-from api.rpc.methods import Method, Req, Resp
+from api.rpc.methods import Method
 from api.types.dispatch import ManagerPeer, SessionMessage
 from api.types.objects import NodeDescription, TaskStatus
 from api.types.usage import NodeUsage
@@ -122,7 +122,7 @@ class Agent:
         """The last recorded status of every task on this node."""
         return self._tasks.statuses()
 
-    async def ask(self, method: Method[Req, Resp], request: Req) -> Resp:
+    async def ask[Req, Resp](self, method: Method[Req, Resp], request: Req) -> Resp:
         """Call the leader by the present session, or by the next session. Raises the leader's error, and Unavailable
         without a response in time."""
         loop = asyncio.get_running_loop()

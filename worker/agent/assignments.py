@@ -2,14 +2,11 @@
 
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from api.errors import Internal
 from api.types.dispatch import AssignmentsMessage
-
-T = TypeVar("T")
 
 
 def join_parts(parts: Sequence[AssignmentsMessage]) -> AssignmentsMessage:
@@ -66,7 +63,7 @@ def _merge_messages(first: AssignmentsMessage, second: AssignmentsMessage) -> As
     )
 
 
-def _merge_updates(
+def _merge_updates[T](
     earlier: Sequence[T], update: Sequence[T], remove: Sequence[str], key: Callable[[T], str]
 ) -> list[T]:
     """The latest version of each object, in the order of their first mention."""
@@ -77,7 +74,7 @@ def _merge_updates(
     return list(latest.values())
 
 
-def _merge_removals(
+def _merge_removals[T](
     earlier: Sequence[str], update: Sequence[T], remove: Sequence[str], key: Callable[[T], str]
 ) -> list[str]:
     return sorted(set(earlier).difference(map(key, update)).union(remove))

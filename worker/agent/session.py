@@ -16,7 +16,7 @@ import grpc
 from api.errors import Internal, ShoalError, Unavailable
 from api.rpc.client import Exchange, call, call_stream
 from api.rpc.errors import NoResponse
-from api.rpc.methods import Method, Req, Resp
+from api.rpc.methods import Method
 from api.rpc.swarm_methods import (
     DISPATCHER_ASSIGNMENTS,
     DISPATCHER_HEARTBEAT,
@@ -123,7 +123,7 @@ class Session:
         finally:
             await self._logs.close()
 
-    async def ask(self, method: Method[Req, Resp], request: Req) -> Resp:
+    async def ask[Req, Resp](self, method: Method[Req, Resp], request: Req) -> Resp:
         """A call to the manager of this session."""
         return await call(self._channel, method, request, timeout=CALL_S)
 

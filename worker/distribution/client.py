@@ -8,7 +8,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
 from api.types.imagetransfer import IMAGES_SERVICE, BlobStatus, ImageDescription, ImageRequest, ImageSource
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from worker.peers.stream import PeerStream
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 SILENCE_S = 15.0
 """A transfer fails when the other node has sent nothing for this long."""
@@ -153,7 +152,7 @@ class _Blobs:
                 pass
             yield _Reader(stream), 0
 
-    async def run_with_retries(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run_with_retries[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """The next attempt goes to another node."""
         return await work()
 
@@ -170,7 +169,7 @@ class _Reader:
         return data
 
 
-async def _run_with_timeout(work: Awaitable[T]) -> T:
+async def _run_with_timeout[T](work: Awaitable[T]) -> T:
     try:
         async with asyncio.timeout(SILENCE_S):
             return await work

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
-from api.rpc.methods import Method, Req, Resp
+from api.rpc.methods import Method
 from api.types.peers import PeerAddress
 
 if TYPE_CHECKING:
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Leader(Protocol):
-    async def ask(self, method: Method[Req, Resp], request: Req) -> Resp: ...
+    async def ask[Req, Resp](self, method: Method[Req, Resp], request: Req) -> Resp: ...
 
 
 class Peers(Protocol):

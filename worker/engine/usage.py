@@ -6,7 +6,6 @@ Sizes of layers are in the records of images. Containers and volumes may change 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -20,10 +19,8 @@ from worker.engine.files.sizes import tree_bytes
 from worker.engine.images.service import ImageService
 from worker.engine.volumes.store import VolumeStore
 
-T = TypeVar("T")
 
-
-class Shared(Generic[T]):
+class Shared[T]:
     """Shares the result of running work among all callers who ask meanwhile."""
 
     def __init__(self, work: Callable[[], Awaitable[T]]) -> None:

@@ -7,7 +7,6 @@ broken connection is never mistaken for a complete transfer.
 import asyncio
 import enum
 import struct
-from typing import TypeVar
 
 import msgspec
 
@@ -16,8 +15,6 @@ from api.rpc.errors import from_details, to_status
 from api.rpc.server import Subject
 from api.types.peers import PeerFailure
 from base import decoding
-
-T = TypeVar("T")
 
 CHUNK_BYTES = 256 << 10
 """The largest frame of data."""
@@ -49,7 +46,7 @@ class PeerStream:
     async def send(self, message: msgspec.Struct) -> None:
         await self._write_frame(_Kind.MESSAGE, msgspec.msgpack.encode(message))
 
-    async def receive(self, kind: type[T]) -> T:
+    async def receive[T](self, kind: type[T]) -> T:
         frame, payload = await self._read_frame()
         if frame != _Kind.MESSAGE:
             raise InvalidArgument(f"node {self.peer.node_id} sent data where a message was expected")
@@ -100,7 +97,7 @@ class PeerStream:
             raise from_details(details) or Unavailable(details)
         return kind, payload
 
-    def _decode(self, payload: bytes, kind: type[T]) -> T:
+    def _decode[T](self, payload: bytes, kind: type[T]) -> T:
         try:
             return decoding.from_msgpack(payload, kind)
         except msgspec.DecodeError as error:

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -42,7 +42,6 @@ from worker.volumes.source import Source
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 COMMAND_S = 3600.0
 AT_ONCE = 2
@@ -257,7 +256,7 @@ def _is_no_directory(path: Path) -> bool:
     return path.exists() and not path.is_dir()
 
 
-async def _spare_disks(order: BackupOrder, work: Coroutine[Any, Any, T], disks: Sequence[tuple[Path, str]]) -> T:
+async def _spare_disks[T](order: BackupOrder, work: Coroutine[Any, Any, T], disks: Sequence[tuple[Path, str]]) -> T:
     return await (headroom.guard(work, disks) if order.is_default else work)
 
 

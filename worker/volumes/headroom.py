@@ -7,15 +7,13 @@ import socket
 from collections.abc import Coroutine, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from api.errors import Unavailable
 from api.types.usage import FEW_INODES, TIGHT_BYTES, TIGHT_SHARE
 from base.supervise import run_alongside
 from base.text import human_size
 from worker.engine.files import pathcalls
-
-T = TypeVar("T")
 
 MARGIN: Final = 1.2
 """Times the alert's threshold. A copy goes on writing between two looks, and until its programs have ended."""
@@ -46,7 +44,7 @@ async def require(directory: Path, what: str, needed: int = 0) -> None:
     raise Unavailable(f"not enough disk space on node {socket.gethostname()}: {what} {reason}")
 
 
-async def guard(work: Coroutine[Any, Any, T], directories: Sequence[tuple[Path, str]]) -> T:
+async def guard[T](work: Coroutine[Any, Any, T], directories: Sequence[tuple[Path, str]]) -> T:
     """Cancel the work and raise Unavailable before one of these disks is nearly full. Each has its user in words."""
     async with run_alongside(work) as task:
         while not task.done():

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
-from typing import TypeVar
 
 import msgspec
 
@@ -32,7 +31,6 @@ from worker.volumes.sandbox import CODE
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 TAG = "shoal"
 SITE_TAG = "shoal-site"
@@ -576,7 +574,7 @@ def _lock_in(errors: str) -> str:
     )
 
 
-def decoded_output(data: bytes, kind: type[T]) -> T:
+def decoded_output[T](data: bytes, kind: type[T]) -> T:
     try:
         return decoding.from_json(b"[]" if data.strip() == b"null" else data, kind)
     except msgspec.DecodeError as error:

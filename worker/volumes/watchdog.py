@@ -5,15 +5,13 @@ import socket
 from collections import deque
 from collections.abc import Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from api.errors import Unavailable
 from base.programs import quote_last_line
 from base.supervise import run_alongside
 from worker.volumes import programs
 from worker.volumes.filesystems import available
-
-T = TypeVar("T")
 
 STALL_S = 120.0
 PREPARATION_S = 3600.0
@@ -34,14 +32,14 @@ class Watchdog:
     def report_progress(self, size: int = 0) -> None:
         self._deadline = asyncio.get_running_loop().time() + self._limit_s
 
-    async def run(self, work: Coroutine[Any, Any, T], stall_s: float | None = None) -> T:
+    async def run[T](self, work: Coroutine[Any, Any, T], stall_s: float | None = None) -> T:
         """Cancels the work and raises Unavailable."""
         self.set_timeout(stall_s or STALL_S)
         said: deque[str] = deque([""], maxlen=1)
         with programs.listening(said.append):
             return await self._watch(work, said)
 
-    async def _watch(self, work: Coroutine[Any, Any, T], said: deque[str]) -> T:
+    async def _watch[T](self, work: Coroutine[Any, Any, T], said: deque[str]) -> T:
         floor = min(available(self._directory), 0)  # a pass may still free space
         async with run_alongside(work) as task:
             while not (await asyncio.wait([task], timeout=POLL_S))[0]:

@@ -4,13 +4,11 @@
 import re
 from collections.abc import Callable, Mapping
 from ipaddress import ip_network
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from api.errors import InvalidArgument
 from api.types.httpproxy import ForwardAuth, HttpPolicy, RateLimit
 from base.text import decode_text_file, parse_byte_size
-
-T = TypeVar("T")
 
 OFF: Final = "off"
 ALLOW: Final = "allow"
@@ -57,7 +55,7 @@ class Options:
         """`labels`: the full name and the value of each."""
         self.labels = labels
 
-    def read(self, option: str, parse: Callable[[str], T], default: T) -> T:
+    def read[T](self, option: str, parse: Callable[[str], T], default: T) -> T:
         """`parse` raises ValueError with what would be right. Raises InvalidArgument."""
         if option not in self.labels:
             return default

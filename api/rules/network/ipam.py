@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 from itertools import accumulate
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -19,7 +19,6 @@ from api.errors import Conflict, InvalidArgument, Unavailable
 if TYPE_CHECKING:
     from ipaddress import _BaseNetwork
 
-A = TypeVar("A", IPv4Address, IPv6Address)
 
 LOCAL_GLOBAL_ID_DIGITS = 10
 """Hexadecimal digits that tell one site's unique local addresses from another's (RFC 4193)."""
@@ -102,7 +101,7 @@ def choose_local(digits: str, taken: Iterable[IPv6Network]) -> IPv6Network:
 
 
 @dataclass
-class Subnet(Generic[A]):
+class Subnet[A: (IPv4Address, IPv6Address)]:
     """A network's addresses of a family. Changed by `allocate` and `release` only."""
 
     network: _BaseNetwork[A]
@@ -185,7 +184,7 @@ def make_subnet6(
     )
 
 
-def _validate_subnet(
+def _validate_subnet[A: (IPv4Address, IPv6Address)](
     network: _BaseNetwork[A], within: _BaseNetwork[A], gateway: A | None, extra: Mapping[str, A]
 ) -> Subnet[A]:
     if network.num_addresses < _SIZE_MIN:
@@ -201,7 +200,7 @@ def _validate_subnet(
     return Subnet(network, first, within, extra)
 
 
-def _first_free(within: _BaseNetwork[A], taken: set[A], network: _BaseNetwork[A]) -> A:
+def _first_free[A: (IPv4Address, IPv6Address)](within: _BaseNetwork[A], taken: set[A], network: _BaseNetwork[A]) -> A:
     never = taken | {network.network_address, network.broadcast_address}
     for address in within:
         if address not in never:

@@ -6,12 +6,11 @@ import time
 import types
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from contextlib import asynccontextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from api.server.access.identity import Identity
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 CONNECTIONS_EACH: Final = 256
 """`docker stats` opens one for each container."""
@@ -59,7 +58,7 @@ class Account:
                 await asyncio.sleep(excess)
 
     @types.coroutine
-    def run_metered(self, work: Coroutine[Any, Any, T], may_pause: Callable[[], bool]) -> Generator[Any, None, T]:
+    def run_metered[T](self, work: Coroutine[Any, Any, T], may_pause: Callable[[], bool]) -> Generator[Any, None, T]:
         """Run `work`, and charge the time of each of its steps. Between steps it waits if it `may_pause`.
 
         That is elapsed time, not CPU time: on a busy host the daemon gets only a part of a core, and readers must not

@@ -5,7 +5,7 @@ newer than itself, which would replace the tasks, and run them without that sett
 """
 
 from collections.abc import Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -24,8 +24,6 @@ from api.types.swarm import (
     TmpfsOptions,
     VolumeOptions,
 )
-
-Part = TypeVar("Part", bound=msgspec.Struct)
 
 _KNOWN_SINCE: Final[Mapping[type, Mapping[str, Version]]] = {
     ContainerSpec: {
@@ -56,7 +54,7 @@ def with_unknown_fields(requested: TaskSpec, stored: TaskSpec, version: Version)
     return _restore_newer_fields(requested, stored, version)
 
 
-def _restore_newer_fields(requested: Part, stored: Part, version: Version) -> Part:
+def _restore_newer_fields[Part: msgspec.Struct](requested: Part, stored: Part, version: Version) -> Part:
     """A part that the client has removed, such as the health check, stays removed."""
     changes: dict[str, Any] = {}
     for name in requested.__struct_fields__:

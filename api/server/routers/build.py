@@ -5,7 +5,7 @@ import base64
 import binascii
 import logging
 from collections.abc import AsyncIterator, Sequence
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 from aiohttp import web
@@ -52,7 +52,6 @@ PRUNE_FILTERS = (
 _CHUNK = 1 << 20
 _FROM_SESSION = "client-session"
 """As an address of the build context: the client sends the files on its session."""
-T = TypeVar("T")
 
 
 class SessionBackend(Protocol):
@@ -256,7 +255,7 @@ def _shm_size(request: web.Request) -> int:
     return value
 
 
-def _parse_json(request: web.Request, name: str, what: str, kind: type[T]) -> T | None:
+def _parse_json[T](request: web.Request, name: str, what: str, kind: type[T]) -> T | None:
     value = query_text(request, name)
     if not value or value == "null":
         return None

@@ -1,7 +1,7 @@
 """`POST /swarm/plan`: what a series of requests would do, found by making them on a copy of the swarm's state."""
 
 from collections.abc import Mapping
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 from aiohttp import web
@@ -17,7 +17,6 @@ from api.types.secret import DependencySpec, Kind, SecretBody
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 
-T = TypeVar("T")
 _DEPENDENCIES: Mapping[str, Kind] = {"secrets": "secret", "configs": "config"}
 
 
@@ -68,7 +67,7 @@ class _Planner:
             result.error = error.message
         return result
 
-    def _decode_body(self, change: PlannedChange, kind: type[T]) -> T:
+    def _decode_body[T](self, change: PlannedChange, kind: type[T]) -> T:
         return decode_json(self._request, msgspec.json.encode(change.body), kind)
 
     async def _plan_service(self, change: PlannedChange, result: PlannedResult) -> None:

@@ -4,7 +4,6 @@ import os
 import re
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TypeVar
 
 from api.errors import InvalidArgument, ShoalError
 from cli.host.dockerimport.source import Kind, Skipped
@@ -15,10 +14,9 @@ _HEX = re.compile(r"[0-9a-f]{64}")
 _COMPONENT = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _NO_RECORDS = ("metadata.db", "backingFsBlockDev")
 """Files among the volumes."""
-T = TypeVar("T")
 
 
-def each_of(kind: Kind, names: Iterable[str], read: Callable[[str], T | Skipped], left: list[Skipped]) -> list[T]:
+def each_of[T](kind: Kind, names: Iterable[str], read: Callable[[str], T | Skipped], left: list[Skipped]) -> list[T]:
     """The results of `read` for each name. Unreadable objects go to `left`, and the others are read."""
     objects: list[T] = []
     for name in names:

@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import msgspec
 
@@ -10,7 +9,6 @@ from cli.host.dockerimport.containers import sort_by_dependency
 from cli.host.dockerimport.source import Container, Image, Kind, Network, Skipped, Source, Volume
 
 HERE = "it already exists"
-T = TypeVar("T", Volume, Network, Container)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -67,7 +65,9 @@ def plan_import(source: Source, there: Existing, kinds: Collection[Kind]) -> Pla
     )
 
 
-def _select_new(kind: Kind, candidates: Sequence[T], there: Collection[str], left: list[Skipped]) -> list[T]:
+def _select_new[T: (Volume, Network, Container)](
+    kind: Kind, candidates: Sequence[T], there: Collection[str], left: list[Skipped]
+) -> list[T]:
     left += [Skipped(kind, candidate.name, HERE) for candidate in candidates if candidate.name in there]
     return [candidate for candidate in candidates if candidate.name not in there]
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from api.client.client import Client, Unreachable
 from api.client.responses import decode
@@ -25,7 +25,6 @@ RESPONSE_S = 4.0
 CONNECT_S = 2.0
 LAG_S = 1.0
 """A node with networks outdated for this time is behind."""
-T = TypeVar("T")
 
 
 class DaemonClient:
@@ -34,21 +33,21 @@ class DaemonClient:
     def __init__(self, path: str) -> None:
         self._path = path
 
-    async def get(self, path: str, kind: type[T]) -> T:
+    async def get[T](self, path: str, kind: type[T]) -> T:
         """Raises Unavailable, also with the daemon's refusal."""
         return await asyncio.to_thread(self._request, "GET", path, kind, RESPONSE_S)
 
-    async def get_optional(self, path: str, kind: type[T]) -> T | None:
+    async def get_optional[T](self, path: str, kind: type[T]) -> T | None:
         """None if the daemon refuses or does not respond. One of an earlier release lacks some routes."""
         with suppress(Unavailable):
             return await self.get(path, kind)
         return None
 
-    async def post(self, path: str, kind: type[T], timeout_s: float) -> T:
+    async def post[T](self, path: str, kind: type[T], timeout_s: float) -> T:
         """Raises as `get`."""
         return await asyncio.to_thread(self._request, "POST", path, kind, timeout_s)
 
-    async def call(self, read: Callable[[Client], T], timeout_s: float) -> T:
+    async def call[T](self, read: Callable[[Client], T], timeout_s: float) -> T:
         """For a function that tells the kinds of errors apart itself."""
 
         def work() -> T:
@@ -60,7 +59,7 @@ class DaemonClient:
     def _connect(self, timeout_s: float) -> Client:
         return Client(Target(f"unix://{self._path}"), version="", timeout_s=timeout_s)
 
-    def _request(self, method: str, path: str, kind: type[T], timeout_s: float) -> T:
+    def _request[T](self, method: str, path: str, kind: type[T], timeout_s: float) -> T:
         with self._connect(timeout_s) as client:
             try:
                 return decode(client.request(method, path), kind)

@@ -2,24 +2,22 @@
 
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from api.client.client import Unreachable
 from api.errors import Unavailable
 from cli import output
 
-T = TypeVar("T")
-
 UNAVAILABLE_S: Final = 30.0
 PAUSE_S: Final = 0.2
 
 
-def call_with_retries(request: Callable[[], T]) -> T:
+def call_with_retries[T](request: Callable[[], T]) -> T:
     """For a request that may be made twice."""
     return apply_once(request, lambda: None)
 
 
-def call_first(request: Callable[[], T]) -> T:
+def call_first[T](request: Callable[[], T]) -> T:
     """For a command's first request. It waits for an election, but a wrong address fails at once."""
     try:
         return request()
@@ -29,7 +27,7 @@ def call_first(request: Callable[[], T]) -> T:
         return call_with_retries(request)
 
 
-def apply_once(request: Callable[[], T], outcome: Callable[[], T | None]) -> T:
+def apply_once[T](request: Callable[[], T], outcome: Callable[[], T | None]) -> T:
     """For a change whose response may be lost after it was committed. `outcome` reads its result, or None if it was
     not made. Raises the errors of both."""
     deadline: float | None = None

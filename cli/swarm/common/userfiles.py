@@ -1,11 +1,10 @@
 """Reads the user's files within limits: a mistaken path or a runaway YAML anchor must not exhaust the memory."""
 
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from api.errors import InvalidArgument
 
-T = TypeVar("T")
 FILE_BYTES_MAX: Final = 10_000_000
 """Of an env file, a Compose file, or a file with credentials or certificates."""
 DEPTH_MAX: Final = 100
@@ -31,7 +30,7 @@ def read_text(path: Path) -> str:
     return read_bytes(path).decode("utf-8-sig", errors="replace").replace("\r\n", "\n").replace("\r", "\n")
 
 
-def check_document(document: T) -> T:
+def check_document[T](document: T) -> T:
     """Returns a parsed Compose file that recursive code can walk. Raises InvalidArgument."""
     level: list[object] = [document]
     entries = 0

@@ -2,7 +2,6 @@
 
 import argparse
 from functools import partial
-from typing import TypeVar
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotInSwarm
@@ -14,10 +13,8 @@ from cli.swarm.common.retry import call_first
 from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.plan import dataplan
 
-T = TypeVar("T", bound=Options)
 
-
-def read_options(args: argparse.Namespace, kind: type[T]) -> T:
+def read_options[T: Options](args: argparse.Namespace, kind: type[T]) -> T:
     return kind(**{name: getattr(args, name) for name in kind.__struct_fields__})
 
 

@@ -4,7 +4,7 @@ import contextlib
 import json
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -16,7 +16,6 @@ from api.types.swarm_views import ServiceView, SpecView
 from cli.swarm.deploy.model import ONE_OFF, SOURCE, STACK
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 
 class Deployed(msgspec.Struct, frozen=True):
@@ -78,7 +77,7 @@ def list_versions(client: Client, stack: str) -> dict[str, list[SpecView]]:
         return {kind: read() for kind, read in reads.items()}
 
 
-def read_existing(client: Client, reads: Mapping[str, Callable[[], T]]) -> dict[str, T]:
+def read_existing[T](client: Client, reads: Mapping[str, Callable[[], T]]) -> dict[str, T]:
     """The result of each function that does not raise NotFound. They must suit `Client.read_ahead`."""
     results = {}
     with client.read_ahead(reads.values()):

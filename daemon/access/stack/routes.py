@@ -64,7 +64,8 @@ def _own_in_full(labels_of: Callable[[Ownership, Any], Mapping[str, str]]) -> Ru
 
         full, masked = await fetch_full_and_masked(call)
         return reply(
-            call.request, list(map(choose_view, full, masked)) if isinstance(full, list) else choose_view(full, masked)
+            call.request,
+            list(map(choose_view, full, masked, strict=True)) if isinstance(full, list) else choose_view(full, masked),
         )
 
     return rule

@@ -3,14 +3,12 @@
 import logging
 import re
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from api.types.objects import Node, Task
 from api.types.remotecontainers import LOOKUP_SERVICE, ContainerLookup, ContainerMatch
 from daemon.features.nodeservice import WAIT_S, Nodes, ask_all
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 _CONTAINER_ID = re.compile(r"[0-9a-f]{12,64}")
 
@@ -39,7 +37,7 @@ class ContainerSearch:
         self.failures: dict[str, str] = {}
         """By node ID, why the node's containers are missing."""
 
-    async def ask_others(self, ask: Callable[[Node], Awaitable[T]], limit_s: float = WAIT_S) -> list[tuple[Node, T]]:
+    async def ask_others[T](self, ask: Callable[[Node], Awaitable[T]], limit_s: float = WAIT_S) -> list[tuple[Node, T]]:
         responses = await ask_all(self.nodes.others(), ask, limit_s)
         for node, reason in responses.failures:
             self.failures[node.id] = f"containers of node {node.shown_name} are missing: {reason}"

@@ -65,7 +65,7 @@ async def probe_urls(swarm: Swarm, request_status: RequestStatus, service: Servi
 async def closed_ports(swarm: Swarm, service: Service) -> list[int]:
     """The published ports that accept no connection, among those that can be tried."""
     addresses = _find_port_addresses(swarm, service)
-    accepted = await asyncio.gather(*map(connections.accepts_connections, addresses.values(), addresses))
+    accepted = await asyncio.gather(*map(connections.accepts_connections, addresses.values(), addresses, strict=True))
     return [port for port, accepts in zip(addresses, accepted, strict=True) if not accepts]
 
 

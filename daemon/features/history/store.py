@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from api.errors import Internal
 from api.types.event import EventMessage
@@ -23,7 +23,6 @@ from base.supervise import to_its_end
 from daemon.features.history.database import Database
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 DIRECTORY: Final = "history"
 FILE: Final = "history.db"
@@ -150,7 +149,7 @@ class HistoryStore:
             self._failing = False
         return not self._failing
 
-    def _call_database(self, work: Callable[[Database], T]) -> T:
+    def _call_database[T](self, work: Callable[[Database], T]) -> T:
         try:
             self._database = self._database or Database(self._path)
             return work(self._database)

@@ -5,7 +5,7 @@ the services that it leaves as they are.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -19,8 +19,6 @@ from manager.store.tables import encode
 
 USES_BYTES_MAX: Final = 100_000
 """Of one revision. Two of them fit into a transaction beside their specs."""
-
-U = TypeVar("U", Use, EnvFileUse, CopyUse)
 
 
 def of_revision(record: StackValues, revision: StackRevision) -> dict[str, ServiceUses]:
@@ -147,7 +145,7 @@ def merge(
     return _within_limit(merged)
 
 
-def _attribute(reported: Sequence[U], known: Sequence[U], certificate: str) -> list[U]:
+def _attribute[U: (Use, EnvFileUse, CopyUse)](reported: Sequence[U], known: Sequence[U], certificate: str) -> list[U]:
     confirmed = {encode(use) for use in known if not use.certificate}
     attributed = []
     for use in reported:

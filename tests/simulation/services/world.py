@@ -10,7 +10,7 @@ import selectors
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 
 from msgspec.structs import replace
@@ -43,7 +43,6 @@ from manager.volumes.loop import VolumeController
 from tests.support.controlapi import FakeMembers
 from tests.unit.manager import make
 
-T = TypeVar("T")
 S = TaskState
 EPOCH_S = 1_800_000_020
 """Twenty seconds past a full minute."""
@@ -191,7 +190,7 @@ class World:
         self.loop.close()
         self._patches.close()
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Raises what a loop or the observer has raised meanwhile."""
         try:
             return self.loop.run_until_complete(coroutine)

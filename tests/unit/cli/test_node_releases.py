@@ -49,7 +49,7 @@ def test_the_package_of_an_earlier_release_skips_none_either():
     [(["0.3.1", "0.3.1"], True), ([LAST, "0.3.1"], True), (["0.3.1", LAST], False), ([VERSION, "0.3.1"], False)],
 )
 def test_a_dry_run_refuses_a_skip(monkeypatch, versions, is_refused):
-    nodes = list(map(node, "ab", versions))
+    nodes = list(map(node, "ab", versions, strict=True))
     state = SimpleNamespace(nodes=nodes, order_workers_first=lambda names: nodes)
     monkeypatch.setattr(packages, "own_version", lambda: VERSION)
     monkeypatch.setattr(rolling.closingports, "is_affected", lambda *versions: False)  # these nodes have no hosts

@@ -1,7 +1,5 @@
 """One test for each claim of the thesis that the core must keep; the section is in the docstring."""
 
-from typing import TypeVar
-
 import pytest
 
 from api.errors import Conflict, InvalidArgument, NotFound, Unavailable
@@ -27,14 +25,12 @@ from raft.core.messages import (
 from raft.errors import NotLeader
 from tests.transcripts.net import Net
 
-M = TypeVar("M")
-
 
 def data(index: int, term: int, text: str = "") -> Entry:
     return Entry(index, term, EntryKind.DATA, text.encode())
 
 
-def sent(net: Net, kind: type[M]) -> list[M]:
+def sent[M](net: Net, kind: type[M]) -> list[M]:
     return [message for message in net.pending if isinstance(message, kind)]
 
 

@@ -11,7 +11,7 @@ import logging
 from collections import deque
 from collections.abc import Coroutine, Iterator, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakSet
 
 import msgspec
@@ -27,7 +27,6 @@ from worker.engine.buildkit.progress import Progress
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.remotecache.manifest import InlineCache
 
-T = TypeVar("T")
 log = logging.getLogger(__name__)
 ARRIVAL_S = 10.0
 OVER_KEPT = 100
@@ -113,7 +112,7 @@ class Build:
         self.images[ref] = image, platform
         return ref
 
-    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Build until the caller leaves or the whole build ends. Raises Failed and error kinds."""
         try:
             task = self._work.spawn(_result_or_error(work), name="solve")
@@ -149,7 +148,7 @@ class Build:
         await self.progress.close()
 
 
-async def _result_or_error(work: Coroutine[Any, Any, T]) -> T | Exception:
+async def _result_or_error[T](work: Coroutine[Any, Any, T]) -> T | Exception:
     try:
         return await work
     except (ShoalError, Failed) as error:

@@ -3,7 +3,7 @@ over containerd's content service, which buildx serves in the session."""
 
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 from api.errors import NotFound, Upstream
 from api.wire.protobuf import Message
@@ -13,7 +13,6 @@ from worker.engine.images.reference import digest_of
 from worker.engine.registry.interfaces import Reader
 from worker.engine.registry.push import single_chunk
 
-T = TypeVar("T")
 _SERVICE: Final = "/containerd.services.content.v1.Content"
 _PIECE_BYTES_MAX: Final = 1 << 20
 _WRITE, _COMMIT = 1, 2
@@ -73,7 +72,7 @@ class Contents:
             await call.send(ReadRequest(digest=digest, offset=offset), last=True)
             yield _Pieces(call), offset
 
-    async def run_with_retries(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run_with_retries[T](self, work: Callable[[], Awaitable[T]]) -> T:
         return await work()
 
     # --- writing ---

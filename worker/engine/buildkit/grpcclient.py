@@ -4,15 +4,12 @@ import asyncio
 import contextlib
 import urllib.parse
 from collections.abc import AsyncIterator, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from api.errors import Cancelled, NotFound, NotSupported, ShoalError, Upstream
 from api.wire.protobuf import Message, decode, encode
 from base.http.http2 import Broken, Exchange, Frames, request
 from worker.engine.buildkit.relay import Stream
-
-M = TypeVar("M", bound=Message)
-Send = TypeVar("Send", bound=Message)
 
 MESSAGE_BYTES_MAX = 16 << 20
 MESSAGES_AT_ONCE = 500
@@ -92,7 +89,7 @@ class Connection:
             raise Cancelled(_GONE)
 
     @contextlib.asynccontextmanager
-    async def call(
+    async def call[M: Message](
         self, path: str, kind: type[M], metadata: Sequence[tuple[str, str]] = ()
     ) -> AsyncIterator[Call[Any, M]]:
         """Make a call for the time of a `with` block. Raises Cancelled."""
@@ -132,7 +129,7 @@ class Connection:
         self._send_later(self._frames.read_all(exchange))
 
 
-class Call(Generic[Send, M]):
+class Call[Send: Message, M: Message]:
     """One call with messages in both directions."""
 
     def __init__(self, connection: Connection, exchange: Exchange, kind: type[M]) -> None:

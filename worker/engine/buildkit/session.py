@@ -7,15 +7,13 @@ import asyncio
 import contextlib
 import urllib.parse
 from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from api.errors import InvalidArgument, NotFound, ShoalError, Upstream
 from api.wire.protobuf import Message
 from worker.engine.builder.scope import BuildScope, mark
 from worker.engine.buildkit.grpcclient import Call, Connection
 from worker.engine.buildkit.relay import Stream
-
-M = TypeVar("M", bound=Message)
 
 ARRIVAL_S = 10.0
 """Time to wait for a session: the request for a build may arrive before the session does."""
@@ -35,7 +33,7 @@ class Session:
         self.limits = limits
         self._connection = connection
 
-    async def ask(self, method: str, request: Message, kind: type[M]) -> M:
+    async def ask[M: Message](self, method: str, request: Message, kind: type[M]) -> M:
         """Send one request. Raises NotFound, NotSupported, Cancelled (the client has gone), Upstream."""
         responses: list[M] = []
         try:
@@ -54,7 +52,7 @@ class Session:
         with contextlib.suppress(ShoalError):
             await self.ask("/grpc.health.v1.Health/Check", Message(), Message)
 
-    def call(
+    def call[M: Message](
         self, method: str, kind: type[M], options: Mapping[str, Sequence[str]]
     ) -> contextlib.AbstractAsyncContextManager[Call[Any, M]]:
         """A stream for the length of a block. `options` become metadata."""

@@ -17,13 +17,11 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
 from base import decoding
-
-T = TypeVar("T")
 
 _PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,199}")
 _SUFFIX = ".json"
@@ -189,7 +187,7 @@ class MirrorFile(msgspec.Struct, frozen=True):
 
     path: Path
 
-    def read(self, kind: type[T]) -> T | None:
+    def read[T](self, kind: type[T]) -> T | None:
         """None for a missing, torn or damaged file."""
         line = _checked_line(self.path)
         with suppress(msgspec.MsgspecError):

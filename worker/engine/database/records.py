@@ -14,7 +14,7 @@ import contextlib
 import logging
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -27,7 +27,6 @@ from worker.engine.database.recovery import Recovery
 from worker.engine.database.writer import Writer
 
 log = logging.getLogger(__name__)
-T = TypeVar("T", bound=msgspec.Struct)
 
 _encode = msgspec.msgpack.Encoder().encode
 FILED_AFTER_S = 0.25
@@ -139,11 +138,13 @@ class Records:
 
     # --- reading ---
 
-    async def all(self, table: str, kind: type[T]) -> dict[str, T]:
+    async def all[T: msgspec.Struct](self, table: str, kind: type[T]) -> dict[str, T]:
         """Every readable record of a table, by key. Packages read once at start and keep their own view."""
         return (await self.partition_readable(table, kind))[0]
 
-    async def partition_readable(self, table: str, kind: type[T]) -> tuple[dict[str, T], dict[str, Damaged]]:
+    async def partition_readable[T: msgspec.Struct](
+        self, table: str, kind: type[T]
+    ) -> tuple[dict[str, T], dict[str, Damaged]]:
         """The readable records of a table, and the unreadable ones, by key. A record is unreadable only together with
         its mirror copy. Unreadable records stay in the file until their key is written or removed."""
         decode = decoding.msgpack_decoder(kind).decode
@@ -174,7 +175,7 @@ class Records:
         while last := await self._pool.run(self._writer.repair_next_mirror_files, table, after, damaged):
             after = last
 
-    async def strays(self, table: str, kind: type[T]) -> dict[str, T]:
+    async def strays[T: msgspec.Struct](self, table: str, kind: type[T]) -> dict[str, T]:
         """Records found only in files of the records' own directories, by key. An operator may have put such a
         directory back, or a crash has interrupted its removal."""
         strays: dict[str, T] = {}

@@ -17,14 +17,13 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from api.errors import Unavailable
 from api.types.system import StalledPath
 
 log = logging.getLogger(__name__)
 
-R = TypeVar("R")
 
 DEADLINE_S = 30.0
 BACKOFF_MAX_S = 600.0
@@ -36,7 +35,7 @@ _lock = threading.Lock()
 _pending: set[_Call[Any]] = set()
 
 
-async def run(
+async def run[R](
     path: str | Path, function: Callable[[], R], *, undo: Callable[[R], None] | None = None, cleanup: bool = False
 ) -> R:
     """Run a short call that touches `path`. Raises Unavailable at the deadline, and the errors of `function`.
@@ -59,7 +58,7 @@ async def run(
         call.abandon()
 
 
-async def run_long(paths: Sequence[str | Path], function: Callable[[], R]) -> R:
+async def run_long[R](paths: Sequence[str | Path], function: Callable[[], R]) -> R:
     """Run a call that may take any time, like a copy, for as long as all of `paths` respond. Raises as `run`."""
     for path in paths:
         _refuse_if_overdue(str(path))
@@ -130,7 +129,7 @@ def _not_responding_error(path: str, seconds: float) -> Unavailable:
     return Unavailable(f"the file system at {path} has not responded for {seconds:.0f} s: check its mount and server")
 
 
-class _Call(Generic[R]):
+class _Call[R]:
     """One call in its own thread."""
 
     def __init__(

@@ -3,18 +3,15 @@
 Names of fields may have any case, null stands for an absent field, and a field of another type is refused by its name.
 """
 
-from typing import TypeVar
-
 import msgspec
 
 from api.errors import InvalidArgument
 from api.types import lenient
 
-T = TypeVar("T")
 _BAD = (msgspec.MsgspecError, ValueError, RecursionError)
 
 
-def decode(raw: bytes, kind: type[T], what: str) -> T:
+def decode[T](raw: bytes, kind: type[T], what: str) -> T:
     """A document as `kind`. Raises InvalidArgument with the document's name `what`, and with the wrong field."""
     try:
         return lenient.decode(raw, kind)

@@ -6,9 +6,8 @@ Invariant: a feed holds at most one pending progress message a layer; all other 
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Message = dict[str, Any]
 Report = Callable[[Message], None]
 BAR_WIDTH = 50
@@ -103,7 +102,7 @@ class Feed:
                 return
 
 
-async def run_with_progress(work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
+async def run_with_progress[T](work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
     """Run `work` and send its reports. All reports are sent before this function returns or raises.
 
     Cancellation, or a failing `send` (the client left), cancels the work and waits for its end.

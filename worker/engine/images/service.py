@@ -2,7 +2,6 @@
 
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -33,7 +32,6 @@ from worker.engine.images.save import SavedImage, parent_in_archive, write_archi
 from worker.engine.images.select import choose_images
 from worker.engine.images.store import ImageStore
 
-T = TypeVar("T")
 Body = AsyncIterator[bytes]
 
 
@@ -117,7 +115,7 @@ class ImageService:
         """ "Delete unused images"; see `prune.Pruner`."""
         return await self._pruner.prune(filters)
 
-    async def drive(self, work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
+    async def drive[T](self, work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
         """See `progress.run_with_progress`."""
         return await run_with_progress(work, send)
 

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -13,7 +12,6 @@ from worker.engine.logs.entries import LogLine, Selection
 from worker.engine.logs.reader import LogReader
 from worker.engine.syscalls.inotify import Directories
 
-T = TypeVar("T")
 EVERYTHING = Selection()
 POLL_SECONDS = 0.05
 """Pause of a follower without news of changes."""
@@ -76,7 +74,7 @@ async def read_logs(
                 await pause(follow.ended, changed)
 
 
-async def _run_inline(work: Callable[..., T], *arguments: object) -> T:
+async def _run_inline[T](work: Callable[..., T], *arguments: object) -> T:
     return work(*arguments)
 
 

@@ -12,7 +12,6 @@ from ipaddress import (
     ip_address,
     ip_interface,
 )
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -27,7 +26,6 @@ from worker.engine.networks.model import NetworkRecord, PoolRecord
 
 log = logging.getLogger(__name__)
 
-Interface = TypeVar("Interface", IPv4Interface, IPv6Interface)
 NO_BRIDGE = "none"
 OWN_NAME = re.compile("shoal[0-9]+")
 """Names of default bridges that the engine has chosen."""
@@ -159,7 +157,9 @@ class Predefined:
             return IPv4Interface((own.ip, min(own.network.prefixlen, IPv4Network(config.fixed_cidr).prefixlen)))
         return own
 
-    async def _on_the_bridge(self, family: type[Interface], fixed_cidr: str) -> Interface | None:
+    async def _on_the_bridge[Interface: (IPv4Interface, IPv6Interface)](
+        self, family: type[Interface], fixed_cidr: str
+    ) -> Interface | None:
         """The address of the user's own bridge whose subnet holds `fixed_cidr`, or else its first one."""
         bridge = self._deps.config.bridge
         addresses = await self._deps.kernel.addresses_of(bridge) if bridge else []

@@ -4,7 +4,7 @@ import asyncio
 import ssl
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import msgspec
@@ -15,7 +15,6 @@ from api.types import lenient
 from api.types.base import Api
 from base import tlsclient
 
-T = TypeVar("T")
 CONTENT_TYPE = "application/vnd.docker.plugins.v1.2+json"
 ASK_S = 10.0
 """For questions."""
@@ -138,7 +137,7 @@ class Plugin:
         self._implements = None
         self.scope = ""
 
-    async def post(self, method: str, body: Any, timeout_s: float, reply: type[T]) -> T:
+    async def post[T](self, method: str, body: Any, timeout_s: float, reply: type[T]) -> T:
         """A call of the plugin protocol. Raises Internal."""
         connector = (
             aiohttp.UnixConnector(str(self._address.socket))
@@ -166,7 +165,7 @@ class Plugin:
             raise kind(f"error looking up {self.kind.words} {self.name}: {self._address}: {error}") from None
         return self._decode(method, response.status, raw, reply)
 
-    def _decode(self, method: str, status: int, raw: bytes, kind: type[T]) -> T:
+    def _decode[T](self, method: str, status: int, raw: bytes, kind: type[T]) -> T:
         try:
             if status == 200:
                 return _read_json(raw, kind)
@@ -178,7 +177,7 @@ class Plugin:
         raise Refused(f"{method}: {message or f'status {status}'}")
 
 
-def _read_json(raw: bytes, kind: type[T]) -> T:
+def _read_json[T](raw: bytes, kind: type[T]) -> T:
     """A plugin's response. All fields may be absent, and null is an empty response."""
     return kind() if raw.strip() == b"null" else lenient.decode(raw, kind)
 

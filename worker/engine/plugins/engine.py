@@ -10,7 +10,7 @@ import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -42,7 +42,6 @@ from worker.engine.plugins.views import to_api_plugin, to_v1_24_plugin
 from worker.engine.registry.config import RegistryConfig
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 DISK_THREADS = 2
 ID_CHARACTERS_MIN = 4
@@ -299,7 +298,7 @@ class Plugins:
         self._plugins[record.full_name], self._configs[record.full_name] = record, config
         return record
 
-    async def _run_to_completion(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _run_to_completion[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Finish the work even if the client leaves: the record and our view of the plugin stay the same."""
         task = self._owner.spawn(work, name="install")
         try:
@@ -319,7 +318,7 @@ class Plugins:
         await self._remove_unused_artifacts()
         self._publish_event("push", record)
 
-    async def drive(self, work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
+    async def drive[T](self, work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
         """See `progress.run_with_progress`."""
         return await run_with_progress(work, send)
 

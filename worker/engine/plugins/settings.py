@@ -1,15 +1,12 @@
 """A plugin's settings: its configuration's defaults, and a user's settings over them, part by part. Pure."""
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from worker.engine.plugins.config import Device, Mount, PluginConfig, Setting
 from worker.engine.plugins.model import Overrides
-
-S = TypeVar("S", bound=Setting)
 
 
 def effective_environment(config: PluginConfig, overrides: Overrides) -> list[str]:
@@ -58,7 +55,7 @@ def _apply_setting(config: PluginConfig, overrides: Overrides, name: str, part: 
     raise InvalidArgument(f'setting "{name}" not found in the plugin configuration')
 
 
-def _find_by_name(some: Sequence[S], name: str) -> S | None:
+def _find_by_name[S: Setting](some: Sequence[S], name: str) -> S | None:
     return next((setting for setting in some if setting.name == name), None)
 
 

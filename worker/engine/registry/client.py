@@ -12,7 +12,7 @@ import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import msgspec
@@ -33,7 +33,6 @@ from worker.engine.registry.documentcache import Document, DocumentCache
 from worker.engine.registry.responses import RegistryError, address_of, describe_connection_error, error_of, small_body
 from worker.engine.registry.retry import retry_transient
 
-T = TypeVar("T")
 log = logging.getLogger(__name__)
 _CONNECT_TIMEOUT_S = 15
 _PROBE_EVERY_S = 15
@@ -216,7 +215,7 @@ class Repository:
         except (aiohttp.ClientError, TimeoutError, UnicodeError) as error:
             raise Upstream(f'{method.capitalize()} "{url}": {str(error) or type(error).__name__}') from error
 
-    async def run_with_retries(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run_with_retries[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Run `work` until success, a lasting failure, or the last attempt."""
         return await retry_transient(work, self._config, lambda: self._responded)
 

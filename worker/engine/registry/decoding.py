@@ -1,15 +1,11 @@
 """Decodes JSON from registries, token services and cache services, which may send anything. Pure."""
 
-from typing import TypeVar
-
 import msgspec
 
 from base import decoding
 
-T = TypeVar("T")
 
-
-def decode_json(raw: bytes | str, kind: type[T]) -> T:
+def decode_json[T](raw: bytes | str, kind: type[T]) -> T:
     """As `msgspec.json.decode`, but every document that cannot be decoded raises msgspec.DecodeError."""
     try:
         return decoding.from_json(raw, kind)

@@ -2,9 +2,7 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Protocol
 
 
 class Reader(Protocol):
@@ -16,7 +14,7 @@ class BlobSource(Protocol):
 
     def open_blob(self, digest: str, offset: int) -> AbstractAsyncContextManager[tuple[Reader, int]]: ...
 
-    async def run_with_retries(self, work: Callable[[], Awaitable[T]]) -> T: ...
+    async def run_with_retries[T](self, work: Callable[[], Awaitable[T]]) -> T: ...
 
 
 class BlobStore(BlobSource, Protocol):

@@ -7,7 +7,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -39,7 +38,6 @@ from worker.engine.registry.endpoints import list_endpoints
 from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.responses import explain
 
-T = TypeVar("T")
 KEPT_MANIFEST_MAX = 64 << 10
 """A manifest of this size describes some 300 layers."""
 
@@ -159,7 +157,7 @@ class Puller:
         except ShoalError:
             return False
 
-    async def try_endpoints(
+    async def try_endpoints[T](
         self, reference: Reference, auth: AuthConfig | None, ask: Callable[[Callable[[], Repository]], Awaitable[T]]
     ) -> T:
         """Call `ask` for one endpoint of the registry after the other, until it succeeds."""

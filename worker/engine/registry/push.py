@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -35,7 +35,6 @@ from worker.engine.registry.endpoints import list_endpoints
 from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.responses import RegistryError
 
-T = TypeVar("T")
 _OCI_LAYERS = {
     "gzip": "application/vnd.oci.image.layer.v1.tar+gzip",
     "zstd": "application/vnd.oci.image.layer.v1.tar+zstd",
@@ -226,7 +225,7 @@ class Pusher:
         }
         return layers, [(await self._store.config_bytes(image), index.images[image].chains) for image in images]
 
-    async def to_registry(
+    async def to_registry[T](
         self, reference: Reference, auth: AuthConfig | None, send: Callable[[Repository, Ingestion], Awaitable[T]]
     ) -> T:
         """Call `send` with a session that may push, at the first endpoint that can be reached."""

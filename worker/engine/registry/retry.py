@@ -3,14 +3,12 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from api.errors import Upstream
 from base.backoff import backoff_delay
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.responses import RegistryError
 
-T = TypeVar("T")
 log = logging.getLogger(__name__)
 _RETRY_DELAY_MAX_S = 30
 _WAIT_MAX_S = 120
@@ -18,7 +16,9 @@ _WAIT_MAX_S = 120
 _TRANSIENT = (408, 429, 500, 502, 503, 504)
 
 
-async def retry_transient(work: Callable[[], Awaitable[T]], config: RegistryConfig, answered: Callable[[], bool]) -> T:
+async def retry_transient[T](
+    work: Callable[[], Awaitable[T]], config: RegistryConfig, answered: Callable[[], bool]
+) -> T:
     """Run `work` until success, a lasting failure, or the last attempt. `answered`: whether the server ever did."""
     attempt = 1
     throttled_s = 0.0

@@ -10,7 +10,7 @@ import asyncio
 import base64
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from xml.sax.saxutils import escape
 
 import aiohttp
@@ -29,7 +29,6 @@ from worker.engine.registry.responses import RegistryError, address_of, describe
 from worker.engine.registry.retry import retry_transient
 from worker.engine.remotecache.gha import VERSION, ActionsService, layer_key, next_key
 
-T = TypeVar("T")
 Content = Callable[[], AsyncIterator[bytes]]
 _SERVICE: Final = "twirp/github.actions.results.api.v1.CacheService"
 _AZURE: Final = {"x-ms-version": "2021-12-02"}
@@ -66,7 +65,7 @@ class ActionsCache:
         self._session = session
         self._responded = False
 
-    async def run_with_retries(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run_with_retries[T](self, work: Callable[[], Awaitable[T]]) -> T:
         return await retry_transient(work, self._config, lambda: self._responded)
 
     # --- reading ---
@@ -168,7 +167,7 @@ class ActionsCache:
 
     # --- requests ---
 
-    async def _call_service(self, method: str, message: Mapping[str, Any], kind: type[T]) -> T:
+    async def _call_service[T](self, method: str, message: Mapping[str, Any], kind: type[T]) -> T:
         """Call a method of the service. Raises RegistryError, Upstream."""
         address = URL(f"{self._service.address}{_SERVICE}/{method}", encoded=True)
         headers = {"Authorization": f"Bearer {self._service.token}", "Content-Type": "application/json"}

@@ -6,7 +6,7 @@ the images of whole stages besides, for steps without a key.
 
 import base64
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -20,7 +20,6 @@ from worker.engine.registry.decoding import decode_json
 from worker.engine.registry.interfaces import BlobStore
 from worker.engine.remotecache.chains import Chain, Key, Record, Records, Result, build_records
 
-T = TypeVar("T")
 CACHE_CONFIG = "application/vnd.buildkit.cacheconfig.v0"
 INLINE = "moby.buildkit.cache.v0"
 """The field of an image's configuration with the records of its steps."""
@@ -218,7 +217,7 @@ def manifest_of(config: CacheConfig) -> Manifest:
     return Manifest(layers=matches)
 
 
-def _decode(raw: bytes, kind: type[T]) -> T:
+def _decode[T](raw: bytes, kind: type[T]) -> T:
     try:
         return decode_json(raw, kind)
     except msgspec.MsgspecError as error:

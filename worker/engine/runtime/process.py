@@ -10,7 +10,7 @@ import struct
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from api.errors import Conflict, Internal, NotFound
 from base import decoding
@@ -18,7 +18,6 @@ from base.libc import pidfd_open, pidfd_send_signal
 from worker.engine.interfaces import Exit, LogEnd, OomKill
 from worker.engine.runtime import frames
 
-_T = TypeVar("_T")
 DIAL_SECONDS = 20.0
 """A monitor accepts within this time; otherwise the monitor counts as not listening."""
 _DIAL_AGAIN_SECONDS = 0.005
@@ -430,7 +429,7 @@ def read_exit(path: Path) -> Exit | None:
         raise Internal(f"{path} is damaged: {error}") from error
 
 
-def _resolve_if_pending(future: asyncio.Future[_T], value: _T) -> None:
+def _resolve_if_pending[T](future: asyncio.Future[T], value: T) -> None:
     if not future.done():
         future.set_result(value)
 

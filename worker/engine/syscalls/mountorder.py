@@ -6,15 +6,12 @@ import itertools
 import os
 from collections.abc import Callable, Sequence
 from pathlib import PurePosixPath
-from typing import TypeVar
 
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.openat2 import open_in_root
 
-T = TypeVar("T")
 
-
-def order_by_links(top: int, mounts: Sequence[T], destination_of: Callable[[T], str], host_proc: int) -> list[T]:
+def order_by_links[T](top: int, mounts: Sequence[T], destination_of: Callable[[T], str], host_proc: int) -> list[T]:
     """Among neighbouring mounts whose destinations have one depth, put those first that a link of the image leads
     upwards. Most images link /var/run to /run, so a mount there would hide one at /run/postgresql.
 

@@ -8,14 +8,12 @@ import ctypes
 import os
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import BinaryIO, TypeVar
+from typing import BinaryIO
 
 from base.libc import libc
 from worker.engine.files.descriptors import open_descriptor
 from worker.engine.syscalls import userns
 from worker.engine.syscalls.threads import run_in_new_thread
-
-T = TypeVar("T")
 
 CLONE_NEWNET = 0x40000000
 _MS_BIND = 0x1000
@@ -107,7 +105,7 @@ def find_process(inode: int) -> int | None:
     return None
 
 
-def call(path: Path, work: Callable[[], T]) -> T:
+def call[T](path: Path, work: Callable[[], T]) -> T:
     """Run `work` inside the namespace; sockets opened by `work` stay in the namespace. Blocking. Raises OSError, and
     the errors of `work`."""
 
@@ -137,7 +135,7 @@ def _enter_namespace(path: Path) -> None:
         _raise_on_errno(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
 
 
-def run_in_new_namespace(work: Callable[[], T]) -> T:
+def run_in_new_namespace[T](work: Callable[[], T]) -> T:
     """Run `work` in a new namespace, which lasts as long as its sockets and threads."""
 
     def body() -> T:

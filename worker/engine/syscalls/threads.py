@@ -2,12 +2,9 @@
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def run_in_new_thread(name: str, work: Callable[[], T]) -> T:
+def run_in_new_thread[T](name: str, work: Callable[[], T]) -> T:
     """Run `work` in a thread that ends with it, and hand on its result or error. Blocking."""
     result: list[T] = []
     failure: list[BaseException] = []

@@ -11,9 +11,8 @@ from io import BufferedIOBase
 
 TYPE_CHECKING = False  # importing `typing` would add a third to the start-up time
 if TYPE_CHECKING:
-    from typing import Any, TypeVar
+    from typing import Any
 
-    T = TypeVar("T")
 
 BLOCK_BYTES = 64 << 10
 LARGE_BYTES = 1 << 20
@@ -118,7 +117,7 @@ def sort_key(path: bytes) -> bytes:
     return path.replace(b"/", b"\0")
 
 
-def join_sorted(
+def join_sorted[T](
     first: Iterator[T], second: Iterator[T], key: Callable[[T], Any]
 ) -> Iterator[tuple[T | None, T | None]]:
     """Pairs the items of two sorted streams that have the same key."""

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 from urllib.parse import quote
 
 from api.client.client import Client
@@ -15,8 +15,6 @@ from api.types.swarm import ServiceSpec
 from api.types.volumeviews import Images
 from cli.swarm.common.logins import auth_header
 from cli.swarm.deploy.model import pinned_image
-
-T = TypeVar("T")
 
 
 class ImageLookups:
@@ -95,7 +93,7 @@ class ImageLookups:
             and name in (key[1], key[1].partition("@")[0])
         ]
 
-    def ask_once(self, question: str, name: str, ask: Callable[[], T]) -> T:
+    def ask_once[T](self, question: str, name: str, ask: Callable[[], T]) -> T:
         """The result or the error of the first `ask` for this question about this name."""
         key = (question, name)
         if key not in self._answers:

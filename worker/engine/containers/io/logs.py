@@ -74,7 +74,7 @@ class Logs:
                 texts = [format_line(x.data, x.time_ns, timestamps=options.timestamps, details=details) for x in some]
             if not raw:
                 streams = (STDERR if line.stream == "stderr" else STDOUT for line in some)
-                texts = list(map(encode_frame, streams, texts))
+                texts = list(map(encode_frame, streams, texts, strict=True))
             data = b"".join(texts)
             if data:
                 yield data

@@ -4,15 +4,11 @@ import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 from api.errors import Cancelled
 from base.offload import Pool
 from worker.engine.files import pathcalls
 from worker.engine.syscalls.mountview import View
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class ViewAccess:
@@ -29,7 +25,7 @@ class ViewAccess:
         """The request until `close`, and each running call."""
         self._cleanups: list[Callable[[], None]] = [view.close]
 
-    async def run(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+    async def run[**P, R](self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         """Raises Unavailable if a source does not respond, and the errors of `function`."""
         call = partial(self._call_and_release, partial(function, *args, **kwargs))
         return await (pathcalls.run_long(self._sources, call) if self._sources else self._pool.run(call))
@@ -45,7 +41,7 @@ class ViewAccess:
         else:
             self._run_cleanups()
 
-    def _call_and_release(self, call: Callable[[], R]) -> R:
+    def _call_and_release[R](self, call: Callable[[], R]) -> R:
         with self._lock:
             if not self._references:
                 raise Cancelled("the request has ended")

@@ -13,7 +13,7 @@ without a backend are refused at once.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from worker.engine.networks.kernel.nftelements import (
     Element,
@@ -38,7 +38,6 @@ Entrance = tuple[str, int] | tuple[str, int, str]
 """(protocol, port), and the IPv4 address of the host if the port answers on this address alone."""
 Publications = Mapping[Entrance, Sequence[Target]]
 """Targets by entrance. Connections to an entrance without targets are refused."""
-T = TypeVar("T")
 
 
 class _Lookup(NamedTuple):
@@ -75,7 +74,7 @@ def _power_of_two(count: int) -> int:
     return 1 << (count - 1).bit_length()
 
 
-def keep_slot_order(before: Sequence[T], after: Sequence[T]) -> tuple[T, ...]:
+def keep_slot_order[T](before: Sequence[T], after: Sequence[T]) -> tuple[T, ...]:
     """`after` in the order that leaves most backends in their slots."""
     wanted = dict.fromkeys(after)
     prefix = before[: len(wanted)]

@@ -3,7 +3,6 @@
 import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 from api.errors import Internal
 from base.incremental import Merged
@@ -15,7 +14,6 @@ from worker.engine.networks.overlay.loadbalancer import Entrance, Publications, 
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 
 class PortTable:
@@ -82,5 +80,5 @@ class PortTable:
             self._verified = generation
         return self.written
 
-    async def _run_in_namespace(self, namespace: Path | None, work: Callable[[], T]) -> T:
+    async def _run_in_namespace[T](self, namespace: Path | None, work: Callable[[], T]) -> T:
         return await (self._pool.run(work) if namespace is None else self._pool.run(netns.call, namespace, work))

@@ -16,7 +16,6 @@ import struct
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache, partial
 from pathlib import Path
-from typing import TypeVar
 
 from api.errors import Internal
 from base import interpreter
@@ -27,7 +26,6 @@ from worker.engine.networks.proxy.channel import Channel, Message
 from worker.engine.networks.proxy.table import Entry
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 RESPONSE_S = 5.0
 PROGRAM = "worker.engine.networks.proxy.main"
@@ -268,7 +266,7 @@ class ProxyClient:
         await self._exchange(link, link.hello)
         return link
 
-    async def _exchange(self, link: Link, conversation: Callable[[], T]) -> T:
+    async def _exchange[T](self, link: Link, conversation: Callable[[], T]) -> T:
         """Raises Internal; then the link is given up, and found again if the proxy lives."""
         try:
             result = await self._pool.run(conversation)

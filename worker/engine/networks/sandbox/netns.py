@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface
 from pathlib import Path
-from typing import BinaryIO, Concatenate, ParamSpec, TypeVar
+from typing import BinaryIO, Concatenate
 
 from msgspec.structs import replace
 
@@ -40,8 +40,6 @@ from worker.engine.networks.ports.proxy import PortProxy
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
-P = ParamSpec("P")
-R = TypeVar("R")
 
 LINK_GONE_S = 1.0
 """The time that the kernel may take to drop the links of an unused namespace."""
@@ -82,7 +80,7 @@ class SandboxKernel:
         await asyncio.to_thread(self._pool.close)
         await self.rules.close()
 
-    async def _run_in_netlink_thread(
+    async def _run_in_netlink_thread[**P, R](
         self, function: Callable[Concatenate[Links, P], R], *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Run in the netlink thread, the owner of the `Links`. Raises Internal with the kernel's words."""
