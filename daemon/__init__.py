@@ -2,7 +2,7 @@
 
 import os
 
-VERSION = "0.10.0"
+VERSION = "0.11.0"
 """The release number, and its only source (docs/contributing/releasing.md)."""
 
 # gRPC has handlers for forks, which may crash a new process before it runs its program. No process here goes on with

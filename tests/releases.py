@@ -23,6 +23,7 @@ class Release(NamedTuple):
     """Its feature level (api.types.levels)."""
 
 
+V0_10_0 = Release("43d15c62e", "0.10.0", 11)
 V0_9_0 = Release("68fba7d76", "0.9.0", 10)
 V0_8_0 = Release("b8d2f8dc", "0.8.0", 9)
 V0_7_0 = Release("ac6cb5e8", "0.7.0", 8)

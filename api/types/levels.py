@@ -11,7 +11,7 @@ import msgspec
 
 from api.types.base import Levels, fields_of
 
-LEVEL = 11
+LEVEL = 12
 """The level of this release. Releases without a reported level have level 0."""
 OLDEST_RELEASE, OLDEST_LEVEL = "0.9.0", 10
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
