@@ -12,9 +12,8 @@ from msgspec.structs import replace
 
 from api.errors import Conflict
 from api.types.labels import NO_OUTBOUND, STACK_LABEL
-from api.types.levels import ISOLATION
 from api.types.mountsharing import holds_data, place_of
-from api.types.objects import Node, Service, Task
+from api.types.objects import Service, Task
 from api.types.site import SiteRestore
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import Mount, ServiceSpec, TaskSpec
@@ -74,15 +73,11 @@ def end_trials(restore: SiteRestore, services: Collection[Service], *, has_succe
 def check_rehearsal(view: View) -> None:
     """Raises Conflict if the tasks of a restore without a take-over would not be isolated."""
     begun = view.site_restore()
-    if begun is not None and not begun.rehearsal:
-        return
-    if begun is not None and begun.takes_over:
+    if begun is not None and begun.rehearsal and begun.takes_over:
         raise Conflict(
             "this restore has begun with --take-over, so its tasks are not isolated. Repeat it with --take-over, or "
             "rehearse in a new swarm"
         )
-    if old := sorted(node.shown_name for node in view.all(Node) if node.description and not node.has_level(ISOLATION)):
-        raise Conflict(f"the release on {', '.join(old)} cannot isolate a rehearsal. Run shoal node upgrade first")
 
 
 def isolate_task(view: View, task: Task) -> Task:

@@ -13,21 +13,13 @@ from api.types.base import Levels, fields_of
 
 LEVEL = 12
 """The level of this release. Releases without a reported level have level 0."""
-OLDEST_RELEASE, OLDEST_LEVEL = "0.9.0", 10
+OLDEST_RELEASE, OLDEST_LEVEL = "0.10.0", 11
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
 LEVEL_HEADER = "Shoal-Level"
 """The level of a client's release. Those up to 0.9.0 send none."""
 CLIENT_TOO_OLD = f"this client is too old for the swarm's release: upgrade shoal to {OLDEST_RELEASE} or later"
 
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
-FIREWALL_LEVEL = 11
-"""Published ports obey the node's firewall, and the node says which of them are closed."""
-DEFAULT_BACKUPS = 11
-"""Nodes keep the limits of a default backup, and managers keep its record."""
-ISOLATION = 11
-"""Nodes block the outbound traffic of a rehearsal's tasks."""
-STOPS = 11
-"""Managers keep a service stopped."""
 
 
 class Need(NamedTuple):

@@ -138,7 +138,7 @@ class Problem(ProblemEntry, kw_only=True, frozen=True):
 
 
 def with_consequence_entries(problems: Iterable[Problem]) -> list[Problem]:
-    """A grouped list, with each consequence also as an entry of its own: clients of 0.2.0 look only there."""
+    """A grouped list, with each consequence also as an entry of its own, for programs that read a flat list."""
     entries = []
     for problem in problems:
         entries += [

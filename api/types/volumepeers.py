@@ -28,8 +28,6 @@ class PassRequest(Record, frozen=True, kw_only=True):
     id: str
     """Of the leader's `ServeOrder`."""
     mode: Mode
-    indexed: bool = False
-    """The target compares checksums (`worker.volumes.checksums`)."""
     reread: bool = False
     """Also read the files that seem unchanged."""
     reflinks: list[str] = []
@@ -61,10 +59,8 @@ class Manifest(Record, frozen=True, kw_only=True):
     """The host's IDs of the containers' root user."""
     started_at: int = 0
     """By the source's clock. Every later write changes a file's ctime to a later time."""
-    indexed: bool = False
-    """False from release 0.2.0, which sends no indexes."""
     initial: bool = False
-    """As requested, each volume has a run of rsync and then heartbeats, but no index. False before release 0.6.0."""
+    """As requested, each volume has a run of rsync and then heartbeats, but no index."""
 
 
 class PassResult(Record, frozen=True, kw_only=True):

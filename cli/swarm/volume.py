@@ -201,13 +201,13 @@ def _run_failover(client: Client, args: argparse.Namespace) -> str:
     started = _post(client, "/failover", TransferView, body)
     loss = text.describe_loss(started, time.time_ns())
     if args.detach:
-        return consent.conclude(f"{args.service} starts on {started.target}. {loss}", text.way_back(started))
+        return consent.conclude(f"{args.service} starts on {started.target}. {loss}", started.way_back)
     output.print_line(loss)
     with _reporting_interruption(started, args.service, f"the standby copy on {started.target}"):
         _follow_transfer(client, started)
         if failure := start_failure(client, args.service, started):
             done = f"the standby copy on {started.target} is now the current copy"
-            raise Unavailable(f"{done}, but {failure}\n{text.way_back(started)}")
+            raise Unavailable(f"{done}, but {failure}\n{started.way_back}")
         onward = onward_move(client, args.service, started)
     old_copy_note = f"{started.source} keeps its data as {', '.join(started.old_copies)} until you remove it"
     if started.source_has_left:
@@ -215,7 +215,7 @@ def _run_failover(client: Client, args: argparse.Namespace) -> str:
     result = f"{args.service} starts on {started.target}. {old_copy_note}"
     if onward:
         result = f"the standby copy on {started.target} became the current copy. {old_copy_note}\n{onward}"
-    return consent.conclude(result, text.way_back(started))
+    return consent.conclude(result, started.way_back)
 
 
 def _adopt_volumes(client: Client, args: argparse.Namespace) -> str:
@@ -244,7 +244,7 @@ def _adopt_volumes(client: Client, args: argparse.Namespace) -> str:
         _follow_transfer(client, started)
         _require_start(client, args.service, started, f"adopted {', '.join(started.volumes)} on {started.target}")
         result = f"{args.service} uses {data_of(started)}. {text.any_data_is_kept()}"
-        return consent.conclude(_with_onward_move(client, args.service, started, result), text.way_back(started))
+        return consent.conclude(_with_onward_move(client, args.service, started, result), started.way_back)
 
 
 @contextlib.contextmanager
@@ -266,7 +266,7 @@ def _require_start(client: Client, service: str, transfer: TransferView, done: s
     failure = start_failure(client, service, transfer)
     # After the loss of all hosts, the data comes back first, and the deployment that builds the image follows.
     if failure and not lacks_build(client, service):
-        raise Unavailable(f"{done}, but {failure}. {text.any_data_is_kept()}\n{text.way_back(transfer)}")
+        raise Unavailable(f"{done}, but {failure}. {text.any_data_is_kept()}\n{transfer.way_back}")
     output.warn(failure)
 
 
@@ -398,7 +398,7 @@ def _restore_volumes(client: Client, args: argparse.Namespace) -> str:
         _follow_transfer(client, transfer)
         _require_start(client, args.name, transfer, line)
         result = _with_onward_move(client, args.name, transfer, f"{line}. {kept}")
-    return consent.conclude(result, text.way_back(transfer))
+    return consent.conclude(result, transfer.way_back)
 
 
 def _plan_restore(client: Client, body: BackupBody) -> list[str]:

@@ -131,14 +131,6 @@ def any_data_is_kept() -> str:
     return "Any replaced data is kept; shoal volume ls lists it"
 
 
-def way_back(view: TransferView) -> str:
-    """A manager of an earlier release does not name it."""
-    return view.way_back or (
-        "To return to replaced data, find its copy with shoal volume ls, and run: "
-        "shoal volume adopt SERVICE NODE --copy COPY"
-    )
-
-
 def way_back_without_service(set_aside: Sequence[str]) -> str:
     if not set_aside:
         return "No volume was replaced, so there is nothing to return to"
@@ -148,7 +140,7 @@ def way_back_without_service(set_aside: Sequence[str]) -> str:
 def describe_interruption(view: TransferView, service: str, data: str) -> str:
     return (
         f"interrupted, but the change goes on: {service} switches to {data}. shoal volume ls shows when "
-        f"that is done\n{way_back(view)}"
+        f"that is done\n{view.way_back}"
     )
 
 

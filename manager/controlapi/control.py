@@ -26,7 +26,7 @@ from ca.rotation import find_unrotated_nodes, signers_by_digest
 from manager import operations as ops
 from manager.controlapi import secrets
 from manager.controlapi.counts import count_tasks
-from manager.controlapi.featurelevel import STOP_NEED, check_level
+from manager.controlapi.featurelevel import check_level
 from manager.controlapi.lookup import Filters, find_node, find_service, find_task, list_nodes, list_services, list_tasks
 from manager.controlapi.networks import find_network
 from manager.controlapi.pendingreasons import list_waiting_tasks
@@ -225,7 +225,6 @@ class Control:
         await self._leader.execute(ops.PromoteService(ref=ref))
 
     async def set_stopped(self, ref: str, *, is_stopped: bool) -> None:
-        self._check_level(STOP_NEED)
         await self._leader.execute(ops.SetStopped(ref=ref, is_stopped=is_stopped))
 
     def warnings(self, spec: ServiceSpec) -> list[str]:

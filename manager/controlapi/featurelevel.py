@@ -1,16 +1,11 @@
 """The feature levels of a swarm's managers during an upgrade (`api.types.levels`). Pure."""
 
-from typing import Final
-
 from api.errors import NotSupported
-from api.types.levels import STOPS, Need, level_needed_by
+from api.types.levels import Need, level_needed_by
 from api.types.objects import Node, Service, SwarmNetwork
 from manager.labels.validate import required_level as needed_by_labels
 from manager.store.tables import TABLES
 from manager.store.view import View
-
-STOP_NEED: Final = Need(STOPS, "stopped services")
-"""An earlier leader would drop the field, and start the service again."""
 
 
 def check_level(view: View, needed: Need, node_id: str) -> None:
@@ -43,6 +38,5 @@ def highest_need(view: View) -> Need:
     needs += [
         max(level_needed_by(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)
     ]
-    needs += [STOP_NEED for service in view.all(Service) if service.stopped_at]
     needs += [level_needed_by(network.spec) for network in view.all(SwarmNetwork)]
     return max(needs, default=Need(), key=lambda need: need.level)

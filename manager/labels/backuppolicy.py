@@ -12,9 +12,8 @@ from api.rules.labels import backuplabels
 from api.rules.specs import templates
 from api.rules.volumes.volumenames import bind_name
 from api.types.labels import BACKUP, DEPLOYED_BY
-from api.types.levels import DEFAULT_BACKUPS
 from api.types.mountsharing import holds_data, place_of
-from api.types.objects import Node, Service
+from api.types.objects import Service
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import Mount, TaskSpec
 from base.clock import NS
@@ -50,13 +49,6 @@ def has_backups(view: View, service: Service) -> bool:
 
 def uses_site_repository(service: Service) -> bool:
     return volumelabels.inherits_repository(service.spec.labels) or has_default(service)
-
-
-def find_older_node(view: View) -> Node | None:
-    """Return a node for which the defaults wait. As a leader it would drop their state, and as a worker it would
-    ignore their limits. A worker that has never reported has no data."""
-    known = (node for node in view.all(Node) if node.description is not None or node.manager_status is not None)
-    return next((node for node in known if not node.has_level(DEFAULT_BACKUPS)), None)
 
 
 def covers(service: Service, mount: Mount) -> bool:

@@ -203,8 +203,6 @@ def _explain_wait(view: View, use: Use) -> tuple[str, str]:
         return SCHEDULED, "the last attempt has failed; shoal status shows why"
     if BACKUP in service.spec.labels:
         return SCHEDULED, f"shoal volume backup {service.spec.name} makes it now"
-    if (node := backuppolicy.find_older_node(view)) is not None:
-        return NO_BACKUP, f"its backups begin once node {node.shown_name} is upgraded"
     return SCHEDULED, "it is made at 03:00 UTC; shoal site backup makes it now"
 
 

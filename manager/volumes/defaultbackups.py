@@ -120,7 +120,7 @@ def select_slots(view: View, service: Service) -> list[int]:
 def is_suspended(view: View, service: Service) -> bool:
     restore = view.site_restore()
     is_held = restore is not None and service.id in restore.held  # its homes are lost nodes
-    return is_held or not view.is_site or backuppolicy.find_older_node(view) is not None
+    return is_held or not view.is_site
 
 
 def is_being_deployed(view: View, service: Service, now: int) -> bool:
@@ -185,10 +185,6 @@ def list_pending(view: View, site: SiteBackup) -> list[str]:
 
 def find_failures(view: View, now: int) -> dict[str, str]:
     """By slot, why its default backup is missing."""
-    if view.is_site and (node := backuppolicy.find_older_node(view)) is not None:
-        services = filter(backuppolicy.has_default, view.all(Service))
-        names = [f"{service.spec.name}.{number}" for service in services for number in select_slots(view, service)]
-        return dict.fromkeys(sorted(names), f"default backups wait until node {node.shown_name} is upgraded")
     failures = {}
     for service, number, slot in _iter_slots(view, view.all(Service)):
         status, name = slot.backup, f"{service.spec.name}.{number}"

@@ -10,7 +10,6 @@ from api.types.labelstate import BackupStatus
 from api.types.objects import Node, Service
 from api.types.site import CHECK_HINT
 from base.clock import NS
-from manager.labels.backuppolicy import find_older_node
 from manager.labels.volumelabels import BackupPolicy
 from manager.store.view import View
 from manager.volumes.targets import is_ready
@@ -51,8 +50,7 @@ def _is_checker(view: View, service: Service, number: int, status: BackupStatus)
     if site is not None and site.settings.repository_id == status.repository_id:
         return False
     users = [(name, slot) for name, slot, other in _iter_users(view, status) if other.snapshot]
-    # An older node would also restore the volumes, for which it may lack the space.
-    return min(users, default=None) == (service.spec.name, number) and find_older_node(view) is None
+    return min(users, default=None) == (service.spec.name, number)
 
 
 def _iter_users(view: View, status: BackupStatus) -> Iterator[tuple[str, int, BackupStatus]]:

@@ -242,8 +242,6 @@ def with_backup(
     backups.repository_of(view, service)  # raises why it has none
     backups.require_site(view)
     is_default = backuppolicy.has_default(service)
-    if is_default and (node := backuppolicy.find_older_node(view)) is not None:
-        raise Conflict(f"backups without a label begin once node {node.shown_name} is upgraded: shoal node upgrade")
     if is_replicated(service.spec.labels):
         service, slot = backups.choose_requested_member(view, service, slot)
     slots = {n: slot_status for n, slot_status in service.slots.items() if slot_status.home and slot in (0, n)}

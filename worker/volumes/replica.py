@@ -160,9 +160,7 @@ class Replica:
         if reread or not self._indexed:  # before the source freezes anything
             await self._verify_checksums(watch, reread=reread)
         self._indexed = False
-        request = PassRequest(
-            id=self._order_id, mode=mode, indexed=True, reread=reread, reflinks=[*self.originals], initial=initial
-        )
+        request = PassRequest(id=self._order_id, mode=mode, reread=reread, reflinks=[*self.originals], initial=initial)
         watch.set_timeout(watchdog.PREPARATION_S)
         async with self._connect() as stream:
             await stream.send(request)

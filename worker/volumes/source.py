@@ -144,7 +144,7 @@ class Source:
                 await filesystems.flush(tree)  # then the next write through mmap changes the file's ctime again
         began = time.monotonic()
         owner, initial = self._local.store.owner, request.initial and live
-        await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, indexed=True, initial=initial))
+        await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, initial=initial))
         for volume, tree in zip(volumes, trees, strict=True):
             index = self._indexes.setdefault(tree, Index(tree, self._local.store.root))
             settled_before = 0 if kinds[tree][1] in filesystems.IN_MEMORY else started_at

@@ -33,7 +33,6 @@ from cli.output import make_printable
 from cli.parser import Parser
 from cli.swarm.access import context, gitexclude, keyfile, port
 from cli.swarm.common.connection import connect
-from cli.swarm.nodes.releases import list_oldest
 
 PATH: Final = "/swarm/access"
 
@@ -288,8 +287,6 @@ def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
     path = _path_of(args.name)
     views = decode(client.request("GET", PATH), list[ClientView])
     roles = {view.name: view.role for view in views}
-    # Beforehand, because a client may revoke its own certificate.
-    old_nodes = list_oldest(client.get("/nodes", list[NodeView]))
     client.request("DELETE", path)
     if roles.get(args.name) == ADMIN:
         output.note(
@@ -298,9 +295,4 @@ def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
         )
         if later := list_issued_since(views, args.name):
             output.warn(f"{args.name} may have issued these certificates, which stay valid: {', '.join(later)}")
-    if old_nodes and roles.get(args.name) != READER:
-        output.note(
-            f"the processes and shoal run tasks that {args.name} has started may keep running, because of the release "
-            f"on {', '.join(old_nodes)}. docker service ls lists the tasks, and shoal restart ends the processes"
-        )
     return f"the certificate of {args.name} is revoked"

@@ -34,14 +34,6 @@ def check_plan(nodes: Iterable[NodeView], order: Iterable[NodeView], version: st
             return
 
 
-def list_oldest(nodes: Iterable[NodeView]) -> list[str]:
-    """Returns the names of the nodes that still run the release before this one."""
-    oldest = parse_release_series(OLDEST_RELEASE)
-    return sorted(
-        name_of(node) for node in nodes if parse_release_series(node.description.engine.engine_version) == oldest
-    )
-
-
 def _oldest_peer(version: str) -> str:
     """Returns the oldest release that can share a swarm with `version`, or "" if every release can."""
     series = parse_release_series(version)

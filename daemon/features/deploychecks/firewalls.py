@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from api.rules.labels import httplabels, publishing
 from api.types.firewall import FIREWALL_SERVICE, FirewallRequest, NodeFirewall
-from api.types.levels import FIREWALL_LEVEL
 from api.types.objects import Node, Service
 from daemon.features.nodeservice import NodeService, ask_all
 
@@ -34,7 +33,7 @@ class SwarmFirewalls:
         await self._service.serve(member, {FIREWALL_SERVICE: handle})
 
     async def list_all(self) -> list[NodeFirewall]:
-        """Sorted by name, without the nodes whose release lets ports bypass the firewall. Raises Unavailable."""
+        """Sorted by name. Raises Unavailable."""
         nodes = self._service.require_nodes()
         mesh_ports = _list_mesh_ports(nodes.view)
         has_routes = any(httplabels.routes(service.spec.labels) for service in nodes.view.all(Service))
@@ -49,9 +48,7 @@ class SwarmFirewalls:
                 await stream.send(FirewallRequest(ports=ports))
                 return await stream.receive(NodeFirewall)
 
-        # The release of a node that has not described itself yet is unknown, so that node counts as unchecked.
-        asked = [node for node in nodes.view.all(Node) if node.description is None or node.has_level(FIREWALL_LEVEL)]
-        responses = await ask_all(asked, ask)
+        responses = await ask_all(nodes.view.all(Node), ask)
         firewalls = [replace(response, node=node.shown_name) for node, response in responses.results]
         firewalls += [NodeFirewall(node=node.shown_name, unchecked=reason) for node, reason in responses.failures]
         return sorted(firewalls, key=lambda firewall: firewall.node)

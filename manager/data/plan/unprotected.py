@@ -13,8 +13,6 @@ from manager.labels import backuppolicy, disposable
 
 def list_project_paths(plan: Plan, service: Planned) -> list[str]:
     """As `DataRecord.project_paths`. Earlier ones stay with their mounts, because a rollback reads no file."""
-    if backuppolicy.find_older_node(plan.view) is not None:
-        return service.record.project_paths
     # After a rename that is rolled back, only the other service's record has them.
     known = {path for record in (service.record, *plan.records.values()) for path in record.project_paths}
     places = {mount.place for mount in (*service.mounts, *service.record.mounts)}

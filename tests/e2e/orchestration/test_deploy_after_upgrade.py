@@ -20,6 +20,7 @@ from tests.releases import (
     V0_7_0,
     V0_8_0,
     V0_9_0,
+    V0_10_0,
     Release,
     client_prefix,
     unpack,
@@ -49,7 +50,7 @@ def corpus(release: Release) -> dict:
         placement = {"constraints": ["node.hostname==w1"]}
         deploy = {"replicas": 2, "labels": {"shoal.volumes": "move"}, "placement": placement}
         services["pair"] = plain | {"volumes": ["pair:/pair"], "deploy": deploy}
-    if release in (V0_8_0, V0_9_0):  # 0.8.0 builds both, and the image gets the label of the last one
+    if release in (V0_8_0, V0_9_0, V0_10_0):  # 0.8.0 builds both, and the image gets the label of the last one
         built = plain | {"build": "built", "image": "shared"}
         services |= {"app": built, "queue": built | {"depends_on": ["app"]}}
     for number in range(2):
@@ -80,7 +81,7 @@ def list_mounted_volumes(lab) -> set[tuple[str, str]]:
 
 @pytest.mark.parametrize(
     "release",
-    [V0_2_0, V0_3_1, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0, V0_9_0],
+    [V0_2_0, V0_3_1, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0, V0_9_0, V0_10_0],
     ids=lambda release: release.version,
 )
 def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) -> None:
@@ -118,7 +119,7 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         assert b"no earlier revision" in rollback.stderr or release == V0_2_0, rollback.stdout
         reports = api.ok("GET", "/swarm/status")
         assert not [problem for report in reports for problem in report["Problems"] if "write" in problem["What"]]
-        if release in (V0_8_0, V0_9_0):  # a swarm cannot tell their clients apart
+        if release == V0_10_0:
             project.prefix = old_client
             assert "nothing would change" in project.deploy("s", "--dry-run")
             project.replace("compose.yaml", '"RELEASE": "1"', '"RELEASE": "2"')

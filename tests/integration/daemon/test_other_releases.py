@@ -27,7 +27,7 @@ def test_the_client_refuses_an_outdated_manager_except_for_its_upgrade(tmp_path)
             assert "shoal node upgrade --package FILE" in message
         assert api.ok("GET", "/services") == []
 
-        control = "Package: shoal\nVersion: 0.9.0\nArchitecture: all\nMaintainer: a\nDescription: a\n"
+        control = f"Package: shoal\nVersion: {OLDEST_RELEASE}\nArchitecture: all\nMaintainer: a\nDescription: a\n"
         project.write({"package/DEBIAN/control": control})
         build_package(project.directory)
         # It gets as far as the node, which has no SSH address.

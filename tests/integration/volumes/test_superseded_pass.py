@@ -37,7 +37,7 @@ async def test_a_final_pass_supersedes_one_whose_target_is_silent(node):
 
     replica = Replica(node.copies.side_directory("copy"), "copy", connect, (0, 0))
     async with asyncio.timeout(DEADLINE_S), connect() as silent:
-        await silent.send(PassRequest(id="copy", mode=Mode.FINAL, indexed=True))
+        await silent.send(PassRequest(id="copy", mode=Mode.FINAL))
         await silent.receive(Manifest)
         assert not passes[0].done()
         await replica.run_pass(Mode.FINAL)

@@ -6,9 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from api.errors import Conflict
-from api.types.levels import OLDEST_RELEASE
 from cli.swarm.nodes import packages, rolling
-from cli.swarm.nodes.releases import check_no_skip, list_oldest
+from cli.swarm.nodes.releases import check_no_skip
 from daemon import VERSION
 from tests.releases import RELEASES
 
@@ -29,7 +28,7 @@ def node(name, version, state="ready"):
         ([node("b", RELEASES[1].version)], VERSION, True),
         ([node("b", RELEASES[1].version)], LAST, False),
         ([node("b", "0.1.0")], "0.4.0", False),
-        ([node("b", LAST), node("c", "0.10.0"), node("d", "")], VERSION, False),
+        ([node("b", LAST), node("c", VERSION), node("d", "")], VERSION, False),
         ([node("b", "0.1.0", "down")], VERSION, False),
         ([], VERSION, False),
     ],
@@ -63,7 +62,3 @@ def test_a_dry_run_refuses_a_skip(monkeypatch, versions, is_refused):
 def test_a_package_that_is_newer_than_the_client_skips_no_release():
     with pytest.raises(Conflict, match=r"on b is too old.*Install 0\.98\.0"):
         check_no_skip([node("a", VERSION), node("b", VERSION)], "a", "0.99.0")
-
-
-def test_the_nodes_of_the_release_before_this_one():
-    assert list_oldest([node("a", OLDEST_RELEASE), node("b", VERSION)]) == ["a"]

@@ -10,7 +10,7 @@ from api.rules.volumes.volumenames import bind_name
 from api.types.datarecords import DataRecord
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.labelstate import BackupStatus, SlotStatus
-from api.types.levels import LEVEL, OLDEST_LEVEL
+from api.types.levels import LEVEL
 from api.types.objects import Meta, NodeDescription, NodeState, NodeStatus, Task, TaskState, TaskStatus
 from api.types.site import SiteRestore
 from api.types.stacks import StackLock
@@ -115,14 +115,6 @@ def test_they_run_one_after_another_from_three_o_clock():
     own_volumes = deployed(mounts=[replace(DATA, source="data-{{.Task.Slot}}")])
     both = planned(replace(own_volumes, slots=dict.fromkeys((1, 2), own_volumes.slots[1])))
     assert [slot.backup.run_id for slot in both.slots.values()] == ["run", ""]
-
-
-def test_they_begin_once_all_nodes_have_the_level():
-    older = replace(node(OLDEST_LEVEL), id="b")
-    assert not starts(deployed(), older)
-    (row,) = report(view_of(SITE, node(), older, deployed())).missing_data
-    assert "is upgraded" in row.hint
-    assert starts(deployed(), replace(older, description=None)), "a worker that has just joined"
 
 
 def test_they_wait_for_a_restore_and_for_a_node_that_is_down():
@@ -252,12 +244,6 @@ def test_a_dropped_labels_repository_counts_until_the_site_has_a_snapshot():
     with pytest.raises(InvalidArgument, match="secret backup"):  # that of the own repository
         find()
     assert find(snapshot="s", repository_id=SETTINGS.repository_id) == SETTINGS.location
-
-
-def test_an_older_node_fails_the_sites_backup_of_data():
-    older = replace(node(OLDEST_LEVEL), id="b")
-    assert f"node {older.shown_name} is upgraded" in report(view_of(SITE, node(), older, deployed()), NIGHT).data_error
-    assert not report(view_of(SITE, node(), older, deployed(labels=OWN)), NIGHT).data_error
 
 
 def test_data_at_scale_zero_is_still_backed_up():

@@ -306,8 +306,6 @@ def test_a_rehearsal_that_would_not_be_isolated_is_refused():
     node, begun = make.node("a"), SiteRestore(snapshot="s", takes_over=True)
     with pytest.raises(Conflict, match="has begun with --take-over"):
         check_rehearsal(view_of(node, begun))
-    with pytest.raises(Conflict, match="host-a cannot isolate"):
-        check_rehearsal(view_of(replace(node, description=replace(node.description, level=10))))
     check_rehearsal(view_of(node, replace(begun, takes_over=False)))
 
 

@@ -3,17 +3,15 @@
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, NotSupported
+from api.errors import Conflict
 from api.types.dataplan import DataRequest
 from api.types.labels import STACK_LABEL
 from api.types.labelstate import BackupStatus, SlotStatus
-from api.types.levels import LEVEL, OLDEST_LEVEL
-from api.types.objects import ManagerStatus, TaskState
+from api.types.objects import TaskState
 from api.types.swarm import ContainerSpec, GlobalService, Mount, ServiceMode, TaskSpec
 from base.ids import swarm_id
 from manager import operations as ops
 from manager.autoscaler.decide import may_scale
-from manager.controlapi.featurelevel import check_joiner
 from manager.orchestrator.plan import plan_service
 from manager.orchestrator.slots import Context
 from manager.stacks.mutations import handlers
@@ -22,7 +20,6 @@ from manager.suspension import start_service, stop_service
 from manager.volumes.backups import _after_stop
 from manager.volumes.reservations import reservations_by_node
 from tests.support.controlapi import api
-from tests.support.feature_levels import Leader, at
 from tests.unit.manager import make
 from worker.engine.volumes.filters import make_matcher
 from worker.engine.volumes.model import VolumeRecord
@@ -58,29 +55,6 @@ def test_the_autoscaler_leaves_a_stopped_service_alone():
     stopped = stop_service(make.service(), NOW)
     assert not may_scale(stopped)
     assert may_scale(start_service(stopped, NOW))
-
-
-@pytest.mark.parametrize(("level", "is_refused"), [(OLDEST_LEVEL, True), (LEVEL, False)])
-async def test_a_stop_is_refused_while_a_manager_could_undo_it(level, is_refused):
-    status = ManagerStatus(raft_id=1)
-    managers = [at(LEVEL, make.node("m1", manager_status=status)), at(level, make.node("m2", manager_status=status))]
-    store, _, _ = await api(*managers, at(OLDEST_LEVEL, make.node("w1")))
-    leader = Leader()
-    request = make.control_of(store, leader).set_stopped("web", is_stopped=True)
-    if is_refused:
-        with pytest.raises(NotSupported, match="manager host-m2"):
-            await request
-    else:
-        await request
-    assert len(leader.asked) == (not is_refused)
-
-
-async def test_such_a_manager_cannot_join_while_a_service_is_stopped():
-    store, _, _ = await api(make.node("m1"))
-    await store.update(Component.CONTROL_API, lambda batch: batch.put(stop_service(make.service(), NOW)))
-    with pytest.raises(NotSupported, match="stopped services"):
-        check_joiner(store.view(), OLDEST_LEVEL)
-    check_joiner(store.view(), LEVEL)
 
 
 async def test_only_a_plan_that_knows_of_the_stop_begins_a_revision():

@@ -9,7 +9,7 @@ import pytest
 from api.client.responses import error_of
 from api.rules.network.nodeaddresses import normalize
 from api.types.firewall import FilteredPort, NodeFirewall
-from api.types.levels import LEVEL, OLDEST_LEVEL
+from api.types.levels import LEVEL
 from api.types.objects import Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Service
 from cli.host.doctor.findings import as_text
 from cli.host.doctor.firewall import diagnose_published_ports
@@ -120,7 +120,7 @@ def test_doctor_keeps_this_hosts_ports_if_the_manager_fails_and_node_add_shows_b
     assert "could not be checked on this host (broken)" in str(finding)
 
 
-async def test_a_manager_lists_silent_nodes_but_not_those_of_the_last_release():
+async def test_a_manager_lists_silent_nodes():
     def node(name, level):
         description = NodeDescription(hostname=name, level=level) if level else None
         return Node(id=name, spec=NodeSpec(), description=description, status=NodeStatus(state=NodeState.DOWN))
@@ -128,7 +128,7 @@ async def test_a_manager_lists_silent_nodes_but_not_those_of_the_last_release():
     async def describe_firewall(ports):
         return NodeFirewall()
 
-    stored = {Node: [node("own", LEVEL), node("down", LEVEL), node("old", OLDEST_LEVEL), node("new", 0)], Service: []}
+    stored = {Node: [node("own", LEVEL), node("down", LEVEL), node("new", 0)], Service: []}
     swarm = SwarmFirewalls(SimpleNamespace(networks=SimpleNamespace(describe_firewall=describe_firewall)))
     swarm._service.nodes = lambda: Nodes(SimpleNamespace(all=stored.get), "own", None)
     listed = [(entry.node, entry.unchecked) for entry in await swarm.list_all()]

@@ -49,5 +49,5 @@ def _digest(lookups: ImageLookups, image: str, path: str) -> str | None:
             return None
         ask = partial(lookups.client.get, f"/images/{local.id}/directory-digest", DirectoryDigest, path=path)
         return lookups.ask_once("files", f"{local.id}:{path}", ask).digest
-    except NotFound, Forbidden:  # a manager of release 0.9.0, or an image that is not the client's
+    except NotFound, Forbidden:  # the image was just removed, or is not the client's
         return None
