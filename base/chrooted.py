@@ -34,13 +34,13 @@ _IMPORTED_ON_FIRST_USE = (
     "_colorize",
     "_suggestions",
 )
-"""What the standard library of Python 3.11 to 3.15 imports inside functions. Builds differ in which are built in."""
+"""What the standard library imports inside functions. Builds differ in which are built in."""
 
 
 def preload() -> None:
     """Call last before the chroot. Afterwards, the first attempt to import any other module is logged."""
     for name in _IMPORTED_ON_FIRST_USE:
-        with contextlib.suppress(ImportError):  # not in this version of Python
+        with contextlib.suppress(ImportError):  # not in this build of Python
             importlib.import_module(name)
     sys.meta_path.append(_LateImports())
 

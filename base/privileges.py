@@ -17,7 +17,6 @@ from base.libc import check, libc
 _VERSION = 0x20080522
 """The kernel's structures with 64 bits."""
 _SET_DEATH_SIGNAL, _SET_NO_NEW_PRIVILEGES, _DROP_FROM_BOUNDING = 1, 38, 24
-_NEW_IPC, _NEW_NETWORK = 0x08000000, 0x40000000
 _LAST = 63
 
 
@@ -82,7 +81,7 @@ def drop_privileges(user: int, root: str, *, network: bool, outlives: bool = Fal
     Raises OSError.
     """
     parent = os.getppid()
-    check(libc.unshare(_NEW_IPC if network else _NEW_IPC | _NEW_NETWORK), "unshare")
+    os.unshare(os.CLONE_NEWIPC if network else os.CLONE_NEWIPC | os.CLONE_NEWNET)
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w", encoding="ascii") as file:
         file.write("0")  # the parent may be spared when memory is short, this process is not
     os.chroot(root)

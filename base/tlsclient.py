@@ -1,6 +1,6 @@
 """TLS client contexts that verify external servers: registries, web servers, volume plugins.
 
-Python 3.13 and later refuse certificates with faults by RFC 5280, such as a missing authority key identifier. Many
+By default, Python refuses certificates with faults by RFC 5280, such as a missing authority key identifier. Many
 private authorities issue such certificates, and Docker's clients accept them: so do we.
 """
 

@@ -15,7 +15,6 @@ import ssl
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
 
 import grpc
 from cryptography import x509
@@ -160,10 +159,7 @@ def fetch_root(addr: str, digest: str) -> bytes:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     with _open_connection(addr, context, None) as connection:
-        # Public as SSLSocket.get_unverified_chain only from Python 3.13 on.
-        inner: Any = connection
-        shown: list[Any] = inner._sslobj.get_unverified_chain() or []
-    ders = [item.public_bytes(2) if hasattr(item, "public_bytes") else item for item in shown]
+        ders = connection.get_unverified_chain()
     actual_digest = ""
     for der in ders[:CHAIN_CERTIFICATES_MAX]:
         try:

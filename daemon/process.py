@@ -134,7 +134,6 @@ async def _run_daemon(config: daemon_config.Config, words: Sequence[str], manage
     threading.Thread(target=codesnapshot.install, args=(ROOT,), name="code-snapshot", daemon=True).start()
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
-    _watch_children_by_pidfd(loop)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     fatal: list[str] = []
@@ -196,15 +195,6 @@ def _crash_at() -> str:
 
 def _do_nothing() -> None:
     return None
-
-
-def _watch_children_by_pidfd(loop: asyncio.AbstractEventLoop) -> None:
-    """Python 3.12 does so by itself; earlier versions would start a thread for every child. A build
-    without `os.pidfd_open` keeps the threads."""
-    if sys.version_info < (3, 12) and hasattr(os, "pidfd_open"):
-        watcher = asyncio.PidfdChildWatcher()
-        watcher.attach_loop(loop)
-        asyncio.set_child_watcher(watcher)
 
 
 @contextlib.contextmanager

@@ -12,10 +12,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent))
 
-from base.libc import check, libc
 from lab.init import MS_BIND, MS_REC, drop_inherited, mount
-
-CLONE_NEWUSER = 0x10000000
 
 
 def make_reachable(paths: list[Path]) -> None:
@@ -41,7 +38,7 @@ def enter(first_id: int, count: int) -> None:
         for name in ("uid_map", "gid_map"):
             Path(f"/proc/{pid}/{name}").write_text(f"0 {first_id} {count}\n")
         os._exit(0)
-    check(libc.unshare(CLONE_NEWUSER), "unshare(CLONE_NEWUSER)")
+    os.unshare(os.CLONE_NEWUSER)
     os.close(entered)
     os.waitpid(helper, 0)
     os.setgroups([])

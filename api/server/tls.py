@@ -100,9 +100,8 @@ class ServerTls:
         certificate = tls.getpeercert(binary_form=True)
         if certificate is None:
             return []
-        # Public only from Python 3.13 on.
-        if verified := cast(Any, tls)._sslobj.get_verified_chain():
-            self._chains[certificate] = [ssl.PEM_cert_to_DER_cert(link.public_bytes()) for link in verified]
+        if verified := tls.get_verified_chain():
+            self._chains[certificate] = verified
         return self._chains.get(certificate, [])
 
 

@@ -1,7 +1,6 @@
 """Observes tasks by their HTTP responses and systems by the kernel's accounting, without asking an orchestrator."""
 
 import contextlib
-import ctypes
 import http.client
 import os
 import signal
@@ -19,9 +18,7 @@ from lab.lab import Lab
 from lab.paths import LabError
 from lab.wait import until
 
-CLONE_NEWNET = 0x40000000
 PUBLISHED_TIMEOUT_S = 1.0
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def network_of(lab: Lab, host: str) -> str:
@@ -203,5 +200,4 @@ def _entered(namespace: str) -> Iterator[None]:
 
 
 def _set_namespace(descriptor: int) -> None:
-    if _libc.setns(descriptor, CLONE_NEWNET) != 0:
-        raise LabError(f"setns: {os.strerror(ctypes.get_errno())}")
+    os.setns(descriptor, os.CLONE_NEWNET)

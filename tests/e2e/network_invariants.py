@@ -34,8 +34,7 @@ def left():
     return max(0.01, min(2, begun + 4 - time.monotonic()))
 def enter(path):
     with open(path) as namespace:
-        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0):
-            raise OSError(ctypes.get_errno(), path)
+        os.setns(namespace.fileno(), 0)
 def listed(*argv):
     done = subprocess.run(argv, capture_output=True, text=True)
     return json.loads(done.stdout) if done.stdout else None

@@ -1,6 +1,5 @@
 """Machines with nothing on them but a new Debian, and their way to the packages of Debian and PyPI."""
 
-import ctypes
 import fcntl
 import os
 import re
@@ -27,7 +26,6 @@ PLACE = TOOLS / "fresh"
 KEYS = "/usr/share/keyrings/debian-archive-keyring.gpg"
 PORT = 3128
 PYPI = ("pypi.org", "files.pythonhosted.org")
-CLONE_NEWNET = 0x40000000
 AUTHORITIES = Path("/etc/ssl/certs/ca-certificates.crt")
 
 
@@ -158,7 +156,7 @@ def relay(inside: Machine) -> Iterator[None]:
 
     def open_there() -> None:  # a thread may be in a network of its own
         with open(f"/proc/{inside.first}/ns/net") as space:
-            assert ctypes.CDLL(None).setns(space.fileno(), CLONE_NEWNET) == 0
+            os.setns(space.fileno(), os.CLONE_NEWNET)
         server.socket = socket.create_server(("127.0.0.1", PORT))
 
     opening = threading.Thread(target=open_there)

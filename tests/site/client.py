@@ -1,7 +1,6 @@
 """A client outside the swarm that writes numbered rows at a fixed rate, and records the result of each request."""
 
 import contextlib
-import ctypes
 import itertools
 import os
 import socket
@@ -20,7 +19,6 @@ RESPONSE_TIMEOUT_S = 10.0
 THREADS = 100
 """More than can be waiting at once, so that slow requests do not delay later ones."""
 HOST = "site.test"
-CLONE_NEWNET = 0x40000000
 
 
 class Client:
@@ -53,8 +51,7 @@ class Client:
 
     def _enter_namespace(self) -> None:
         with self._namespace.open() as namespace:
-            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET) != 0:
-                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), self._namespace)
+            os.setns(namespace.fileno(), os.CLONE_NEWNET)
 
     def _schedule(self) -> None:
         rows = itertools.count(self._first_row)

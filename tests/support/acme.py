@@ -158,5 +158,4 @@ async def running(directory: Path) -> AsyncIterator[AcmeServer]:
 def abort(transports: Iterable[asyncio.Transport]) -> None:
     """Close connections without waiting for the end of TLS."""
     for transport in transports:
-        with contextlib.suppress(AttributeError):  # Python 3.11.2, for a transport that was closed twice
-            transport.abort()
+        transport.abort()

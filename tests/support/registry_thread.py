@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import ctypes
 import os
 import threading
 from collections.abc import Iterator
@@ -19,8 +18,7 @@ def serving_for(pid: int) -> Iterator[RegistryServer]:
 
     async def start() -> None:
         with open(f"/proc/{pid}/ns/net") as namespace:
-            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0):
-                raise OSError(os.strerror(ctypes.get_errno()))
+            os.setns(namespace.fileno(), 0)
         await server.__aenter__()
 
     thread = threading.Thread(target=loop.run_forever, name="registry")

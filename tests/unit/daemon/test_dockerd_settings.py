@@ -2,7 +2,6 @@
 
 import codecs
 import json
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -141,7 +140,7 @@ def test_the_file_is_read_as_it_was_saved(tmp_path: Path, content: bytes) -> Non
     ("content", "words"),
     [
         (b'{\n  "group": "K\xf6ln"\n}', "line 2: byte 0xf6 is not valid UTF-8"),
-        (b'{\n  "mtu": 1400,\n}', "line 3" if sys.version_info < (3, 13) else "line 2, column 14"),
+        (b'{\n  "mtu": 1400,\n}', "line 2, column 14"),
         (b'{\n  // ours\n  "mtu": 1400\n}', "line 2"),
         (b"[]", "one JSON object"),
         (b"[" * 100_000, "nested too deep"),

@@ -71,7 +71,7 @@ async def test_a_failing_loop_restarts_alone() -> None:
         starts["failing"] += 1
         if starts["failing"] == 3:
             restarted.set()
-        async with asyncio.TaskGroup() as group:  # on Python 3.11 this leaves `Task.cancelling()` at 1
+        async with asyncio.TaskGroup() as group:
             group.create_task(fail())
 
     async def healthy() -> None:

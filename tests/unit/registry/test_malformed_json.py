@@ -76,7 +76,6 @@ async def test_malformed_json_in_search_response(path, body):
 
 
 async def test_malformed_json_in_cache_service_response(registries: Registries, stack: AsyncExitStack, monkeypatch):
-    # Before Python 3.14, a response within the limit is deep enough.
     monkeypatch.setattr("worker.engine.remotecache.ghaclient._RESPONSE_BYTES_MAX", len(NESTED))
 
     async def nested(_):

@@ -82,17 +82,10 @@ class LayerFetcher:
         """Waits at the end for all that was begun. Raises the first error."""
         group, slots = asyncio.TaskGroup(), asyncio.Semaphore(self._config.downloads)
         transfer = _Transfer(self._store, self._downloading, slots, content_store, ingestion, report, group)
-        caller = asyncio.current_task()
-        assert caller is not None
-        cancellations = caller.cancelling()
         try:
             async with group:
                 yield transfer
         except BaseExceptionGroup as errors:
-            # If a download fails while the group waits for it, Python 3.11 leaves the caller marked as cancelled. Its
-            # next timeout would then end it.
-            if caller.cancelling() > cancellations:
-                caller.uncancel()
             raise errors.exceptions[0] from None
         finally:
             transfer.drop()

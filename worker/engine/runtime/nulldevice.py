@@ -14,7 +14,6 @@ import os
 
 from base.libc import check, libc
 
-_NEWNS = 0x20000
 _BIND, _REMOUNT, _RDONLY, _REC, _PRIVATE = 4096, 32, 1, 16384, 1 << 18
 _DETACH = 2
 _PATH = b"/sys"
@@ -45,7 +44,7 @@ def open_null_device() -> int:
 def _open_guarded(descriptors: list[int]) -> None:
     namespace = -1
     try:
-        _call_libc("unshare", _NEWNS)
+        os.unshare(os.CLONE_NEWNS)
         namespace = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)  # stays open: so the mount stays
         _mount(b"none", b"/", _REC | _PRIVATE)
         _mount(b"tmpfs", _PATH, 0, b"tmpfs")

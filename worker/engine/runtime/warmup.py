@@ -20,7 +20,7 @@ from worker.engine.runtime.oom import Oom
 from worker.engine.runtime.reactor import Reactor
 
 ROUNDS = 10
-"""Python 3.11 rewrites a function at its eighth call."""
+"""Python specializes a function's bytecode during its first calls."""
 _PROGRAM = "true"
 
 

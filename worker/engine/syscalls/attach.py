@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from base.libc import check, libc, syscall
+from base.libc import syscall
 from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.files.openat2 import open_directory, open_in_root
 from worker.engine.files.pathcalls import DISCONNECTED
@@ -49,8 +49,6 @@ _AT_FDCWD: Final = -100
 _AT_EMPTY_PATH: Final = 0x1000
 _AT_RECURSIVE: Final = 0x8000
 _BOTH_BY_DESCRIPTOR: Final = 0x04 | 0x40
-_CLONE_FS: Final = 0x200
-_CLONE_NEWNS: Final = 0x20000
 TRUSTED_PATHS: Final = re.compile(r"/proc(/\d+(/(attr|task|fd)(/.*)?)?)?")
 """The runtime masks paths and sets the AppArmor profile through these."""
 
@@ -133,9 +131,9 @@ def attach_all(pid: int, root: str, attachments: Sequence[Attachment], devices: 
 
 def _enter_mount_namespace(pid: int) -> None:
     """The thread never returns from there."""
-    check(libc.unshare(_CLONE_FS), "unshare(CLONE_FS)")
+    os.unshare(os.CLONE_FS)
     with open_descriptor(f"/proc/{pid}/ns/mnt") as namespace:
-        check(libc.setns(namespace, _CLONE_NEWNS), "setns")
+        os.setns(namespace, os.CLONE_NEWNS)
     os.umask(0o022)
 
 

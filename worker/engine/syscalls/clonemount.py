@@ -7,12 +7,11 @@ path can mean an entry of the host.
 
 import os
 
-from base.libc import check, libc, syscall
+from base.libc import libc, syscall
 from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.syscalls.mounts import MNT_DETACH, make_readonly
 from worker.engine.syscalls.threads import run_in_new_thread
 
-CLONE_FS, CLONE_NEWNS = 0x00000200, 0x00020000
 _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on every architecture
 _OPEN_TREE_CLONE = 1
 _AT_FDCWD = -100
@@ -33,14 +32,14 @@ def share_mount(owner: int, other: int, path: str, at: str = "", *, readonly: bo
 
 def _copy_mount_between_namespaces(owner: int, other: int, path: str, at: str, *, readonly: bool) -> None:
     with open_descriptor(f"/proc/{owner}/ns/mnt") as source, open_descriptor(f"/proc/{other}/ns/mnt") as target:
-        check(libc.unshare(CLONE_FS), "unshare(CLONE_FS)")
-        check(libc.setns(source, CLONE_NEWNS), "setns")
+        os.unshare(os.CLONE_FS)
+        os.setns(source, os.CLONE_NEWNS)
         name = os.fsencode(path)
         flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
         with closing_fd(syscall(f"open_tree {path}", _OPEN_TREE, _AT_FDCWD, name, flags)) as tree:
             if readonly:
                 make_readonly(tree)
-            check(libc.setns(target, CLONE_NEWNS), "setns")
+            os.setns(target, os.CLONE_NEWNS)
             mountpoint = os.fsencode(at or path)
             if at:
                 libc.umount2(mountpoint, MNT_DETACH)

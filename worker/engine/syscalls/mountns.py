@@ -12,7 +12,6 @@ from pathlib import Path
 
 from base.libc import last_error, libc
 
-CLONE_NEWNS = 0x00020000
 MS_REC, MS_SLAVE = 0x4000, 0x80000
 MS_NOSUID, MS_NODEV, MS_NOEXEC = 2, 4, 8
 MNT_DETACH = 2
@@ -38,8 +37,7 @@ def enter_private_mount_namespace(exec_root: Path | None = None) -> bool:
         return False
     if exec_root is not None and (proxy := _live_proxy(exec_root)) is not None:
         return _join_namespace_of(proxy)
-    if libc.unshare(CLONE_NEWNS) != 0:
-        raise last_error("unshare(CLONE_NEWNS)")
+    os.unshare(os.CLONE_NEWNS)
     # Mounts of the machine still arrive here, ours stay here.
     if libc.mount(b"none", b"/", None, MS_REC | MS_SLAVE, None) != 0:
         raise last_error("mount(MS_SLAVE) /")
@@ -84,8 +82,7 @@ def _live_proxy(exec_root: Path) -> int | None:
 def _join_namespace_of(pid: int) -> bool:
     fd = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
     try:
-        if libc.setns(fd, CLONE_NEWNS) != 0:
-            raise last_error(f"setns of process {pid}")
+        os.setns(fd, os.CLONE_NEWNS)
     finally:
         os.close(fd)
     return True

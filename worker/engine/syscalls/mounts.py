@@ -33,7 +33,6 @@ _FSCONFIG_SET_FLAG, _FSCONFIG_SET_STRING, _FSCONFIG_CMD_CREATE = 0, 1, 6
 _FSMOUNT_CLOEXEC = 1
 _MOVE_MOUNT_F_EMPTY_PATH = 4
 _AT_FDCWD = -100
-_CLONE_FS = 0x200
 _MOUNT_SETATTR = 442  # the same on every architecture
 _AT_RECURSIVE, _AT_EMPTY_PATH = 0x8000, 0x1000
 _MOUNT_ATTR_RDONLY = 1
@@ -100,8 +99,7 @@ def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path |
 
     Changes the working directory of the calling thread alone. The thread has to end afterwards.
     """
-    if libc.unshare(_CLONE_FS) != 0:
-        raise last_error("unshare(CLONE_FS)")
+    os.unshare(os.CLONE_FS)
     with ExitStack() as stack:
         changes = [os.fspath(path) for path in (upper, work) if path is not None]
         directories = [

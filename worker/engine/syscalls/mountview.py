@@ -18,7 +18,6 @@ from worker.engine.syscalls import mounts
 from worker.engine.syscalls.mountorder import order_by_links
 from worker.engine.syscalls.threads import run_in_new_thread
 
-CLONE_NEWNS = 0x00020000
 _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on every architecture
 _OPEN_TREE_CLONE, _OPEN_TREE_CLOEXEC = 1, os.O_CLOEXEC
 _AT_FDCWD, _AT_RECURSIVE = -100, 0x8000
@@ -61,8 +60,7 @@ def open_view(root: Path, grafts: Sequence[Graft], *, readonly: bool = False) ->
 
 
 def _build_view(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
-    if libc.unshare(CLONE_NEWNS) != 0:
-        raise last_error("unshare(CLONE_NEWNS)")
+    os.unshare(os.CLONE_NEWNS)
     namespace = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
     try:
         mounts.make_private(Path("/"), recursive=True)

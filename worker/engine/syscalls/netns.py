@@ -15,7 +15,6 @@ from worker.engine.files.descriptors import open_descriptor
 from worker.engine.syscalls import userns
 from worker.engine.syscalls.threads import run_in_new_thread
 
-CLONE_NEWNET = 0x40000000
 _MS_BIND = 0x1000
 _MNT_DETACH = 2
 _NSFS_MAGIC = 0x6E736673
@@ -36,7 +35,7 @@ def create(path: Path, owner: Path | None = None) -> None:
     path.touch(mode=0o444, exist_ok=False)
 
     def make() -> None:
-        _raise_on_errno(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
+        os.unshare(os.CLONE_NEWNET)
         _bind_mount(b"/proc/thread-self/ns/net", path)
 
     try:
@@ -132,14 +131,14 @@ def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
 
 def _enter_namespace(path: Path) -> None:
     with open_descriptor(path) as descriptor:
-        _raise_on_errno(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
+        os.setns(descriptor, os.CLONE_NEWNET)
 
 
 def run_in_new_namespace[T](work: Callable[[], T]) -> T:
     """Run `work` in a new namespace, which lasts as long as its sockets and threads."""
 
     def body() -> T:
-        _raise_on_errno(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
+        os.unshare(os.CLONE_NEWNET)
         return work()
 
     return run_in_new_thread("netns", body)

@@ -15,8 +15,6 @@ from worker.volumes.checksums.scan import Scan
 VOLUME, ORIGINAL = "/volume", "/original"
 """In the sandbox: the tree, and for reflinks its source."""
 _BUFFER = 1 << 18
-_DEPTH_MAX = 4096
-"""More than the directories of any path. Python 3.11 removes trees recursively."""
 
 
 def _open_file(descriptor: int, mode: str) -> BufferedIOBase:
@@ -147,7 +145,6 @@ def main(command_name: str, *words: str) -> None:
     if os.path.isdir(ORIGINAL):
         options["original"] = os.open(ORIGINAL, os.O_RDONLY | os.O_DIRECTORY)
     sys.meta_path.clear()  # an import, as for a traceback, would find its module in the volume
-    sys.setrecursionlimit(_DEPTH_MAX)
     os.chroot(VOLUME)  # from here on, no link leads out of the tree
     os.chdir("/")
     try:

@@ -26,7 +26,7 @@ import threading
 import time
 
 from base import interpreter
-from base.libc import check, libc, limit_arenas
+from base.libc import libc, limit_arenas
 
 TEXT, JSON = 0, 1
 """Request types: the format of the commands' output."""
@@ -47,7 +47,6 @@ _PR_SET_PDEATHSIG, _PR_SET_NAME = 1, 15
 _SIGKILL = 9
 _HEADER = struct.Struct("=BI")
 _NFT_CTX_OUTPUT_JSON = 1 << 4
-_CLONE_NEWNET = 0x40000000
 
 
 def name_thread() -> None:
@@ -182,7 +181,7 @@ class _Server:
             # setns() needs privileges even for the current namespace, and `shoal doctor` may run without them.
             current = os.path.samestat(os.fstat(namespace), os.stat("/proc/thread-self/ns/net"))
             if not current:
-                check(libc.setns(namespace, _CLONE_NEWNET))
+                os.setns(namespace, os.CLONE_NEWNET)
         finally:
             os.close(namespace)
 

@@ -22,7 +22,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from base.libc import check, libc
 from base.privileges import Capability, keep_only_capabilities
 from worker.engine.networks.proxy.channel import Channel, Message
 from worker.engine.networks.proxy.datagrams import Datagrams
@@ -43,7 +42,6 @@ TICK_S = 0.25
 """Interval for the check whether a task has had enough time to answer."""
 SWEEP_S = 10.0
 """Interval for the check whether flows of datagrams have ended."""
-CLONE_NEWNET = 0x40000000
 
 
 @dataclass
@@ -288,7 +286,7 @@ def _raise_limit() -> int:
 
 def _enter(namespace: int) -> None:
     """Enter a network namespace. New sockets belong to this namespace; existing sockets stay in theirs."""
-    check(libc.setns(namespace, CLONE_NEWNET), "setns")
+    os.setns(namespace, os.CLONE_NEWNET)
 
 
 def main(path: str, version: str) -> None:
