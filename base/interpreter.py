@@ -35,7 +35,25 @@ def command(module: str, *arguments: object, libraries: bool = False) -> list[st
     return [python, "-I", "-S", LAUNCHER, *paths, path_of(module), *map(str, arguments)]
 
 
+def import_eagerly() -> None:
+    """Completes the pending `lazy` imports, and makes later ones immediate. The standard library has many.
+
+    A process may lose access to its modules: it changes its root or its user, or an upgrade replaces the files.
+    """
+    sys.set_lazy_imports_filter(lambda *_: False)
+    from types import LazyImportType
+
+    for module in list(sys.modules.values()):
+        for value in list(getattr(module, "__dict__", {}).values()):
+            if type(value) is LazyImportType:
+                try:
+                    value.resolve()
+                except ImportError:
+                    continue  # a module of another platform, or one that this build lacks
+
+
 def _run_module() -> None:
+    import_eagerly()
     del sys.argv[0]
     sys.path.append(ROOT)
     while sys.argv[0].startswith(_PATH_OPTION):

@@ -3,10 +3,9 @@
 import gc
 from collections.abc import Callable, Sequence
 from importlib import import_module
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-if TYPE_CHECKING:
-    from cli.parser import Parser
+lazy from cli.parser import DESCRIBE, Described, Parser
 
 
 class Command(NamedTuple):
@@ -32,8 +31,6 @@ class Command(NamedTuple):
         return run(words)
 
     def parser(self) -> Parser:
-        from cli.parser import DESCRIBE, Described
-
         try:
             self.run([DESCRIBE])
         except Described as described:

@@ -9,6 +9,10 @@ from typing import Final
 from api.errors import ShoalError
 from cli.commands import COMMANDS
 from cli.parser import NODE, SERVICE, STACK, Parser
+lazy from api.client.client import Client
+lazy from api.client.target import resolve
+lazy from api.types.swarm_views import NodeView, SpecView
+lazy from cli.swarm.deploy import model
 
 TIMEOUT_S: Final = 3.0
 SCRIPTS: Final = {
@@ -90,11 +94,6 @@ def _iter_candidates(before: Sequence[str], typed: str) -> Iterator[str]:
 
 
 def _fetch_names(kinds: set[str], host: str | None, context: str | None) -> Iterator[str]:
-    from api.client.client import Client  # late: most completions need no swarm
-    from api.client.target import resolve
-    from api.types.swarm_views import NodeView, SpecView
-    from cli.swarm.deploy import model
-
     with Client(resolve(host, context), timeout_s=TIMEOUT_S) as client:
         if NODE in kinds:
             yield from (node.description.hostname for node in client.get("/nodes", list[NodeView]))

@@ -9,6 +9,11 @@ from collections.abc import Sequence
 from api.errors import NotSupported, ShoalError
 from cli import output
 from cli.commands import COMMANDS, GROUPS
+lazy from api.client.target import resolve
+lazy from cli import dockerhints
+lazy from cli.completion import complete
+lazy from cli.parser import suggest_similar
+lazy from daemon.version import with_commit
 
 HELP = ("-h", "--help")
 TARGET_FLAGS = {"-H": "--host", "--host": "--host", "-c": "--context", "--context": "--context"}
@@ -35,8 +40,6 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _dispatch_command(words: list[str]) -> int:
     if words[:1] == ["__complete"]:
-        from cli.completion import complete
-
         target, rest = _leading_target(words[1:-1])
         if rest:
             rest = [rest[0], *target, *rest[1:]]  # a command takes the target's options after its name
@@ -51,14 +54,9 @@ def _dispatch_command(words: list[str]) -> int:
         return 0
     name, *arguments = words
     if name in ("-v", "--version"):
-        from daemon.version import with_commit
-
         output.print_line(f"shoal {with_commit()}")
         return 0
     if name not in COMMANDS:
-        from cli import dockerhints
-        from cli.parser import suggest_similar
-
         kind = "option" if name.startswith("-") else "command"
         hint = dockerhints.hint_for_command(name) or suggest_similar(name, COMMANDS)
         output.print_error(f"unknown {kind} {name}{hint}\nRun 'shoal help' for a list.")
@@ -89,8 +87,6 @@ def _leading_target(words: list[str]) -> tuple[list[str], list[str]]:
 
 def _check_host_command(name: str, arguments: Sequence[str]) -> None:
     """A user with a remote target may believe that the command acts there."""
-    from api.client.target import resolve
-
     if sys.platform != "linux":
         raise NotSupported(f"{name} acts on this host, and needs Linux: run it on a node")
     if not {*HELP} & {*arguments}:

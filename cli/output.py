@@ -7,6 +7,8 @@ import sys
 from collections.abc import Sequence
 from typing import Final, TextIO
 
+lazy import msgspec
+
 BOLD: Final = "1"
 RED: Final = "31"
 GREEN: Final = "32"
@@ -101,8 +103,6 @@ def format_table(rows: Sequence[Sequence[str]]) -> str:
 
 def as_json(value: object) -> str:
     """`value`: a struct, or a response's bytes, which keep the fields of newer daemons."""
-    import msgspec  # late: --help does without
-
     content = value if isinstance(value, bytes) else msgspec.json.encode(value)
     return msgspec.json.format(content, indent=2).decode().rstrip()
 

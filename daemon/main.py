@@ -5,6 +5,8 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from base import interpreter
+
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Returns the process's exit status."""
@@ -17,6 +19,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 2
     if {"-h", "--help"} & set(words):
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # no traceback for `shoald --help | head`
+    interpreter.import_eagerly()
     from daemon import process
 
     return process.run(words)

@@ -20,12 +20,14 @@ from api.client.relay import open_relay_socket
 from api.client.target import resolve
 from api.errors import Conflict, Forbidden, NotSupported, ShoalError
 from api.types.access import READER, ROLE_HEADER, ROLE_LABEL, STACK
-from base import logsetup
+from base import interpreter, logsetup
 from base.hostsocket import DEFAULT_HOST
 from cli import output
 from cli.parser import Parser
 from cli.swarm.common.connection import connect
 from daemon.ui.sessions import Grant
+lazy from daemon.ui.backend import UiBackend
+lazy from daemon.ui.server import UiServer, read_files
 
 ADDRESS = "127.0.0.1"
 ASK_S = 30.0
@@ -125,13 +127,12 @@ def link(address: str, key: str) -> str:
 
 
 async def _serve_web_ui(path: str, listener: socket.socket, user: str, grant: Grant, *, read_only: bool) -> None:
-    from daemon.ui.backend import UiBackend  # late: `--key` and `--help` do without
-    from daemon.ui.server import UiServer, read_files
-
-    importlib.import_module("encodings.idna")  # the last late import: files of other users can't be read any more
     if sys.platform == "linux":
         from base import privileges
 
+        # Without capabilities, root cannot read an installation in another user's home directory.
+        importlib.import_module("encodings.idna")
+        interpreter.import_eagerly()
         privileges.keep_only_capabilities((), for_good=True)
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()

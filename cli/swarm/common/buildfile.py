@@ -2,6 +2,8 @@
 
 from typing import Final
 
+lazy import yaml
+
 _SWARM_KEYS: Final = {
     "services": ("deploy", "ports", "secrets", "configs", "credential_spec"),
     "secrets": ("labels", "driver_opts"),
@@ -15,8 +17,6 @@ def without_swarm_keys(merged: str) -> str:
 
     The YAML is edited as nodes. As values, some scalars would change, because PyYAML reads YAML 1.1 and Compose 1.2.
     """
-    import yaml  # late: most commands do without
-
     document = yaml.compose(merged, yaml.SafeLoader)
     assert document is not None, "Compose prints at least the project's name"
     for section, entries in document.value:

@@ -13,6 +13,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+lazy import yaml
+
 from api.client.stackcli import docker_program, explain_snap
 from api.errors import InvalidArgument, NotFound
 from api.rules.labels import references
@@ -201,8 +203,6 @@ class Project:
     def declared_name(self) -> str:
         """As `name`, but also for a clone that lacks the files and variables which its services need. Empty if the
         Compose files cannot be read at all."""
-        import yaml  # late: most commands do without
-
         document: dict[str, Any] = {"services": {_EXTRA_SERVICE: {"image": "none"}}}
         try:
             paths = self.compose_files()
@@ -280,8 +280,6 @@ class Project:
         if not done.returncode:
             return [_parse(done.stdout)]
         # Without interpolation Compose rejects many valid files. This way misses the files that they include.
-        import yaml  # late: most deployments do without
-
         documents: list[Any] = []
         for path in self.compose_files():
             with contextlib.suppress(OSError, yaml.YAMLError):  # Compose has read it a moment ago

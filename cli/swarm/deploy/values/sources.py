@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+lazy import yaml
 
 from api.errors import InvalidArgument
 from cli.swarm.common import userfiles
@@ -143,8 +144,6 @@ def _as_list(node: Any) -> list[Any]:
 
 
 def _load(file: Path) -> list[Any]:
-    import yaml  # late: a stack without stored values does without
-
     class Loader(yaml.BaseLoader):
         """All scalars are text, so that Compose's own tags need no support. Only a missing value must be told apart."""
 
