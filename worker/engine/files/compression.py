@@ -9,11 +9,11 @@ import lzma
 import re
 import threading
 from collections.abc import Callable, Iterator
+from compression import zstd
 from io import BufferedReader
 from pathlib import Path
 from typing import Any, Protocol, cast
 
-import zstandard
 from isal import igzip, isal_zlib
 
 from api.errors import Cancelled, InvalidArgument
@@ -33,7 +33,7 @@ _GZIP_LEVEL = 2
 _ERRORS: tuple[type[Exception], ...] = (
     EOFError,
     OSError,
-    zstandard.ZstdError,
+    zstd.ZstdError,
     lzma.LZMAError,
     cast(type[Exception], isal_zlib.error),
 )
@@ -45,8 +45,7 @@ def open_plain(file: BufferedReader) -> Readable:
     if kind == "gzip":
         return cast(Readable, cast(Any, igzip).open(file, "rb"))
     if kind == "zstd":
-        decompressor = zstandard.ZstdDecompressor(max_window_size=limits.ZSTD_WINDOW_MAX)
-        return decompressor.stream_reader(file, read_size=limits.CHUNK, read_across_frames=True)
+        return zstd.ZstdFile(file, options={zstd.DecompressionParameter.window_log_max: limits.ZSTD_WINDOW_LOG_MAX})
     if kind == "bzip2":
         return bz2.BZ2File(file)
     if kind == "xz":

@@ -41,8 +41,8 @@ PAGES_MAX = 1_000
 """Pages of a list in a registry."""
 UNREAD_MAX = 256 << 20
 """The rest of a refused body is read up to this size, so its sender hears the reason."""
-ZSTD_WINDOW_MAX = 128 << 20
-"""Memory for a single zstd frame."""
+ZSTD_WINDOW_LOG_MAX = 27
+"""A single zstd frame may need 2 ** 27 bytes of memory, which is 128 MiB."""
 
 UNPACKS_PARALLEL = 2
 ARRIVING_PARALLEL = 2
