@@ -104,9 +104,10 @@ def old_program(family: int) -> bytes:
 
 
 def test_old_programs_have_sockets_but_not_those_of_the_kernels_crypto(api: Api, tmp_path: Path) -> None:
-    for name, family in (("unix", socket.AF_UNIX), ("alg", socket.AF_ALG)):
+    for name, family in (("unix", socket.AF_UNIX), ("alg", socket.AF_ALG), ("vsock", socket.AF_VSOCK)):
         (tmp_path / name).write_bytes(old_program(family))
         (tmp_path / name).chmod(0o755)
     binds = {"Binds": [f"{tmp_path}:/old:ro"]}
     assert api.output("sh", "-c", "/old/unix; test $? -gt 200 && echo made", host=binds) == "made\n"
-    assert int(api.output("sh", "-c", "/old/alg; echo $?", host=binds)) == errno.EACCES
+    for name in ("alg", "vsock"):
+        assert int(api.output("sh", "-c", f"/old/{name}; echo $?", host=binds)) == errno.EACCES

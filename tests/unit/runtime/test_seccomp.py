@@ -123,6 +123,12 @@ def test_sockets_have_no_family_of_kernel_crypto_and_of_virtual_machines() -> No
     assert answer("socket", 1 << 32 | socket.AF_ALG) == errno.EPERM  # the kernel reads 38
 
 
+def test_sockets_have_no_obsolete_family() -> None:
+    obsolete = (socket.AF_AX25, socket.AF_IPX, socket.AF_APPLETALK, socket.AF_NETROM, socket.AF_ROSE)
+    assert {answer("socket", family) for family in obsolete} == {errno.EPERM}
+    assert {answer("socket", family) for family in (socket.AF_NETLINK, socket.AF_PACKET)} == {"allow"}
+
+
 def test_32_bit_programs_make_sockets_the_old_way_only_where_apparmor_guards_them() -> None:
     assert answer("socketcall") == errno.EPERM
     assert answer("socketcall", socketcall=True) == "allow"

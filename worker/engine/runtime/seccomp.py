@@ -23,8 +23,9 @@ _REFUSE = {"action": "SCMP_ACT_ERRNO", "errnoRet": EPERM}
 _NAMESPACE_FLAGS = 0x7E020000
 """NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET."""
 _FAMILY_MAX = 45
-_REFUSED_FAMILIES = (12, 19, 20, 23, 25, 34, 37, 38, 40)
-"""Address families of sockets: AF_ALG (38), AF_VSOCK (40), and those that have left the kernel.
+_REFUSED_FAMILIES = (3, 4, 5, 6, 11, 12, 19, 20, 23, 25, 34, 37, 38, 40)
+"""Address families of sockets, as with Docker: AF_ALG (38), AF_VSOCK (40), the obsolete AX.25, IPX, AppleTalk, NET/ROM
+and ROSE (3 to 6, and 11), and those that have left the kernel.
 
 The kernel reads 32 bits of this argument, but filters compare 64. Numbers above `_FAMILY_MAX` are refused, so no other
 number stands for a refused family.
