@@ -5,11 +5,13 @@ import fcntl
 import os
 import socket
 import tempfile
+from collections.abc import Iterable
 from pathlib import Path
 
 from api.errors import Internal, Unavailable
 from base import libc
 from base.text import human_size
+from worker.engine.files.descriptors import open_descriptor
 from worker.engine.files.freespace import reserve
 from worker.volumes import programs
 from worker.volumes.checksums.update import FICLONE
@@ -33,6 +35,20 @@ async def flush(path: Path) -> None:
     code, _, errors = await programs.output(["sync", "--file-system", "--", str(path)])
     if code:
         raise Internal(f"failed to flush the disk of node {socket.gethostname()}: {programs.first_lines(errors)}")
+
+
+def sync_files(directory: Path, names: Iterable[str]) -> bool:
+    """Whether all these files and directories were written to disk. Blocks.
+
+    Not by `sync FILE`: that of the Rust coreutils flushes the whole host, and reports no write error.
+    """
+    try:
+        for name in names:
+            with open_descriptor(directory / name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK) as descriptor:
+                os.fsync(descriptor)
+    except OSError:
+        return False
+    return True
 
 
 async def used_bytes(path: Path) -> int:

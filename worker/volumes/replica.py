@@ -250,7 +250,7 @@ class Replica:
         """Write the copy to disk. If little has changed since the last time, only that is written: a flush of the whole
         file system also waits for everybody else's data, and the service may be stopped meanwhile."""
         started_at, changed = time.time_ns() - CLOCK_SLACK_NS, await self._changed_since_flush()
-        if changed is None or (changed and (await programs.output(["sync", "--", *changed], cwd=self.directory))[0]):
+        if changed is None or not await asyncio.to_thread(filesystems.sync_files, self.directory, changed):
             await filesystems.flush(self.directory)
         self._flushed_at = started_at
 

@@ -1,5 +1,6 @@
 """Copies by the real rsync."""
 
+import errno
 import mmap
 import os
 import socket
@@ -14,7 +15,7 @@ from api.types.volumeidentity import Claim, Member
 from api.types.volumepeers import Mode
 from base.clock import NS
 from tests.integration.volumes.copies import describe_tree, fill, node_in, replica_of, volume
-from worker.volumes import filesystems, programs
+from worker.volumes import filesystems
 from worker.volumes import replica as replicas
 from worker.volumes.copies import COMPLETE, Complete
 
@@ -149,16 +150,17 @@ async def test_a_second_flush_writes_every_change_or_else_the_whole_file_system(
     (source / "dir").mkdir()
     (source / "dir/-new\nfile").write_text("new")
     await replica.run_pass(Mode.FINAL)
-    synced, flushed, output = [], [], programs.output
+    synced, flushed = [], []
 
-    async def sync(argv, **options):
-        synced.extend(argv[2:])
-        return await output(["false"] if trouble == "sync fails" else argv, **options)
+    def fsync(descriptor):
+        synced.append(os.path.relpath(os.readlink(f"/proc/self/fd/{descriptor}"), replica.directory))
+        if trouble == "sync fails":
+            raise OSError(errno.EIO, "write error")
 
     async def flush(directory):
         flushed.append(directory)
 
-    monkeypatch.setattr(programs, "output", sync)
+    monkeypatch.setattr(os, "fsync", fsync)
     monkeypatch.setattr(filesystems, "flush", flush)
     if trouble == "many changes":
         monkeypatch.setattr(replicas, "FSYNCS_MAX", 2)
@@ -166,7 +168,7 @@ async def test_a_second_flush_writes_every_change_or_else_the_whole_file_system(
         monkeypatch.setattr(time, "time_ns", lambda: 86400 * NS)
     await replica.flush()
     assert flushed == ([replica.directory] if trouble else [])
-    assert trouble or {"./data", "./data/dir", "./data/dir/-new\nfile"} <= set(synced)
+    assert trouble or {"data", "data/dir", "data/dir/-new\nfile"} <= set(synced)
 
 
 async def test_a_copy_whose_marker_is_damaged_does_not_count_as_unfinished(node):
