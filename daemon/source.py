@@ -20,13 +20,9 @@ CODE = (
     *("pyproject.toml", "setup.py", "README.md"),
 )
 PACKAGING = (
-    "CHANGELOG.md",
-    "docs",
-    "requirements/build.txt",
-    "requirements/run.txt",
-    "script/manual.py",
-    "script/notices.py",
-    "script/package",
+    *(".python-version", "CHANGELOG.md", "docs"),
+    *("requirements/build.txt", "requirements/fetch.txt", "requirements/python.txt", "requirements/run.txt"),
+    *("script/manual.py", "script/notices.py", "script/package", "script/runtime", "script/runtime.py"),
 )
 """MANIFEST.in lists these too."""
 

@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-import zlib
 from pathlib import Path
 from typing import NamedTuple
 
@@ -75,15 +74,28 @@ def unpack(release: Release, tree: Path) -> list[str]:
 
 
 def _debian_python() -> Path:
-    """A virtual environment of the distribution's Python, with the locked libraries."""
-    locked = ROOT / "requirements/test.txt"  # has pyroute2, which 0.1.0 needs
+    """A virtual environment of the distribution's Python, with the libraries of the last release that ran on it."""
 
-    def install(root: Path, _: Path) -> None:
+    def install(root: Path, locked: Path) -> None:
+        locked.write_text(run_git(ROOT, "show", f"{V0_10_0.commit}:requirements/test.txt"))  # 0.1.0 needs pyroute2
         subprocess.run(["/usr/bin/python3", "-m", "venv", "--without-pip", root], check=True)
         pip = [sys.executable, "-m", "pip", "--python", f"{root}/bin/python", "--disable-pip-version-check"]
         subprocess.run([*pip, "install", "-q", "--require-hashes", "-r", locked], check=True)
 
-    return cached(f"debian-python-{zlib.crc32(locked.read_bytes()):08x}", install) / "bin/python"
+    return cached(f"debian-python-{V0_10_0.commit}", install) / "bin/python"
+
+
+def build_package(release: Release) -> Path:
+    """The release's Debian package, which is built once. Skips the test in a checkout without that commit."""
+    require(release)
+
+    def build(root: Path, clone: Path) -> None:
+        subprocess.run(["git", "clone", "-q", ROOT, clone], check=True)
+        subprocess.run(["git", "checkout", "-q", release.commit], cwd=clone, check=True)
+        subprocess.run([clone / "script/package"], check=True)
+        (clone / "dist").rename(root)
+
+    return next(cached(f"package-{release.commit}", build).glob("*.deb"))
 
 
 def client_prefix(tree: Path) -> list[str]:

@@ -28,5 +28,4 @@ jobs:
           node-version: 26
       # The runner's user owns the directory, and the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # With Debian 12's Python, the oldest that Shoal supports.
       - run: script/test --quick

@@ -22,7 +22,7 @@ list_new() {{ {LIST_PACKAGES} | comm -13 packages -; }}
 list_new >new
 if grep -qx shoal new; then apt purge shoal; fi
 for name in haproxy rsync bubblewrap restic openssh-client wireguard-tools busybox-static apparmor python3-venv \\
-    ca-certificates docker-cli docker.io docker-compose docker-compose-v2; do
+    binutils ca-certificates docker-cli docker.io docker-compose docker-compose-v2; do
     if grep -qx $name new; then apt-mark auto $name >&2; fi
 done
 # Purging docker.io can delete /var/lib/docker. The trial never starts dockerd, so anything there is the user's.

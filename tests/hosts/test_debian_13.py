@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.hosts.vm import QEMU, VirtualMachine
-from tests.releases import START, V0_1_0, unpack
+from tests.releases import START, V0_1_0, V0_10_0, build_package, unpack
 from tests.support import container_cgroups
 from tests.support.container_cgroups import MIB
 from tests.support.waiting import until
@@ -77,6 +77,19 @@ def test_the_package_from_the_chroot_starts_with_the_host(vm: VirtualMachine) ->
     assert vm.run("docker run --rm busybox cat /proc/self/attr/current") == "docker-default (enforce)"
     assert vm.api.output("cat", "/proc/self/oom_score_adj") == "0\n"
     assert "/sys/fs/bpf" not in vm.api.output("cat", "/proc/self/mounts", host={"NetworkMode": "host"})
+
+
+def test_processes_of_a_container_signal_and_trace_each_other_with_ubuntus_setting(vm: VirtualMachine) -> None:
+    setting = "/proc/sys/kernel/apparmor_restrict_unprivileged_unconfined"
+    script = "cat /proc/self/attr/current; sleep 1d & readlink /proc/$!/root; kill $!; echo $?"
+    vm.run(f"echo 1 >{setting}")
+    try:
+        label, *results = vm.api.output("sh", "-c", script).splitlines()
+    finally:
+        vm.run(f"echo 0 >{setting}")
+    print(vm.run("uname -r"), label)
+    assert label.startswith("docker-default")
+    assert results == ["/", "0"]
 
 
 def test_containers_are_in_a_delegated_subtree(vm: VirtualMachine) -> None:
@@ -151,9 +164,12 @@ def test_containers_do_not_inherit_the_settings_of_the_unit(vm: VirtualMachine) 
 
 def test_containers_without_a_scope_unit_are_adopted(vm: VirtualMachine, tmp_path: Path) -> None:
     unpack(V0_1_0, tmp_path)
+    # That release needs the host's Python, for which the package of 0.10.0 has libraries.
+    subprocess.run(["dpkg-deb", "--extract", build_package(V0_10_0), tmp_path / "package"], check=True)
     tree = subprocess.run(["tar", "-c", "-C", tmp_path, "."], check=True, capture_output=True).stdout
     vm.run("mkdir /opt/old; tar -x -C /opt/old", stdin=tree)
-    start = f"ExecStart=\nExecStart=/usr/bin/python3 -c '{START}'\nEnvironment=PYTHONPATH=/opt/old:/usr/lib/shoal"
+    path = "/opt/old:/opt/old/package/usr/lib/shoal"
+    start = f"ExecStart=\nExecStart=/usr/bin/python3 -c '{START}'\nEnvironment=PYTHONPATH={path}"
     vm.write("/run/systemd/system/shoald.service.d/old.conf", f"[Service]\n{start}\n")
     try:
         vm.run("systemctl daemon-reload")

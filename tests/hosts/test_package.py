@@ -57,14 +57,14 @@ def test_only_the_first_installation_enables_the_service(package: Path, tmp_path
 
 def test_the_package_survives_the_upgrade_from_debian_12_to_13(package: Path, tmp_path: Path) -> None:
     add_package(tmp_path, package)
-    check_upgrade(tmp_path, "apt-get install -y /srv/shoal.deb")
+    check_upgrade(tmp_path, "apt-get install -y /srv/shoal.deb", "/usr/lib/shoal/python")
 
 
 def test_a_clone_survives_the_upgrade_from_debian_12_to_13(tmp_path: Path) -> None:
-    check_upgrade(tmp_path, "cd /opt/shoal; script/bootstrap; .venv/bin/shoal install")
+    check_upgrade(tmp_path, "cd /opt/shoal; script/bootstrap; .venv/bin/shoal install", "/opt/shoal/.python")
 
 
-def check_upgrade(tmp_path: Path, install: str) -> None:
+def check_upgrade(tmp_path: Path, install: str, prefix: str) -> None:
     with fresh.machine(tmp_path, "bookworm", "upgrade") as machine:
         shell(machine, f"apt-get update; apt-get install -y --no-install-recommends curl; {install}")
         body = '{"Image": "busybox", "Cmd": ["sleep", "1d"]}'
@@ -73,9 +73,9 @@ def check_upgrade(tmp_path: Path, install: str) -> None:
 
         machine.write("/etc/apt/sources.list", f"deb {fresh.mirror()} trixie main\n")
         shell(machine, "apt-get update; apt-get full-upgrade -y --no-install-recommends")
-        shell(machine, "apt-get autoremove -y python3.11-minimal; systemctl restart shoald")
+        shell(machine, "apt-get autoremove -y '~i^python3.11-minimal$'; systemctl restart shoald")
 
-        assert shell(machine, "readlink /proc/$(systemctl show -P MainPID shoald)/exe") == "/usr/bin/python3.13"
+        assert shell(machine, "readlink /proc/$(systemctl show -P MainPID shoald)/exe") == f"{prefix}/bin/python3.15"
         assert '"Running":true' in shell(machine, f"{API} http://shoal/containers/stays/json")
         shell(machine, f"{API} -X POST http://shoal/containers/stays/restart?t=0")
         shell(machine, f"""{API} --json '{{"ListenAddr": "127.0.0.1"}}' http://shoal/swarm/init""")

@@ -2,7 +2,6 @@
 
 import contextlib
 import re
-import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,14 +10,9 @@ import pytest
 from lab.paths import ROOT
 from tests.hosts.rented import RentedSite
 from tests.hosts.site import ADDRESSES, LONG_S
-from tests.support.conda import conda
 from tests.support.waiting import until
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.timeout(3600),
-    pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is missing: it fetches Python 3.12"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.timeout(3600)]
 
 OUTSIDE = "10.0.1.50"
 """A managed database in another subnet of the provider, behind the default route."""
@@ -76,16 +70,19 @@ def with_old_code(site, name):
 
 
 def test_the_hosts_are_added_with_one_build(site):
-    """a has the sudo and coreutils of Ubuntu 26.04, and c runs the daemon with the Python of 24.04."""
+    """a has the sudo and coreutils of Ubuntu 26.04."""
     a, b, c = (f"ann@{address}" for address in ADDRESSES.values())
     site.shell("a", "ln -s /usr/lib/cargo/bin/sudo /usr/lib/cargo/bin/coreutils/* /usr/local/bin")
     versions = site.laptop.run("ssh", a, "sudo --version; sudo install --version")
     assert "sudo-rs" in versions
     assert "GNU" not in versions
     site.shell("a", "echo ann:pass-word | chpasswd; echo 'ann ALL=(ALL) PASSWD: ALL' >/etc/sudoers.d/zz")
-    shutil.copytree(conda("python=3.12").parent, f"/proc/{site.machines['c'].first}/root/opt/python", symlinks=True)
-    unit = "[Service]\nExecStart=\nExecStart=/opt/python/bin/python3.12 -I /usr/bin/shoald\n"
-    site.machines["c"].write("/etc/systemd/system/shoald.service.d/python.conf", unit)
+
+    site.shell("a", "mv /etc/conda/.condarc /root")  # the host reaches conda-forge only through its mirror
+    refusal = site.laptop.shoal_with_password("pass-word", "node", "add", a, "--yes", status=1)
+    assert "channel_alias" in refusal
+    assert "pass --package FILE" in refusal
+    site.shell("a", "mv /root/.condarc /etc/conda")
 
     first = site.laptop.shoal_with_password("pass-word", "node", "add", a, "--yes")
     assert "sudo password" in first
@@ -119,9 +116,9 @@ def test_forwarding_stays_on_or_is_restored(site):
 
 
 def test_without_needrestart_the_doctor_names_old_code(site):
-    site.shell("b", "NEEDRESTART_SUSPEND=1 apt-get install -y --reinstall libssl3t64")
+    site.shell("b", "NEEDRESTART_SUSPEND=1 apt-get install -y --reinstall libssl3t64 libstdc++6")
     assert {"shoald", "haproxy"} <= with_old_code(site, "b")
-    assert re.search(r"libssl\S* has not reached shoald", site.shell("b", "shoal doctor || true"))
+    assert re.search(r"libstdc\S* has not reached shoald", site.shell("b", "shoal doctor || true"))
 
 
 def test_all_hosts_reinstall_every_package_at_once(site):
@@ -138,7 +135,7 @@ def test_needrestart_restarts_the_daemon_once_for_a_library(site):
         return site.shell("b", f"{script} >&2; systemctl show -P MainPID shoald")
 
     before = daemon_after("true")
-    restarted = daemon_after("apt-get install -y --reinstall libssl3t64")
+    restarted = daemon_after("apt-get install -y --reinstall libstdc++6")
     assert before != restarted == daemon_after("needrestart")
     check_site(site)
 

@@ -61,10 +61,12 @@ class Vagrant:
 def offline_system(root: Path) -> None:
     """Debian 13 on which compose-test/provision needs no network."""
     image.copy(root)
-    download = [sys.executable, "-m", "pip", "download", "-q", "--only-binary=:all:", "--python-version=3.13"]
+    download = [sys.executable, "-m", "pip", "download", "-q", "--only-binary=:all:"]
     locks = ["-r", "requirements/build.txt", "-r", "requirements/run.txt"]
     subprocess.run([*download, *locks, "-d", root / "srv/wheels"], cwd=ROOT, check=True)
     image.write(root, "/etc/pip.conf", "[global]\nno-index = true\nfind-links = /srv/wheels\n")
+    subprocess.run([ROOT / "script/runtime", "install", root / "opt/python", "--prefix=/opt/python"], check=True)
+    (root / "usr/local/bin/python3.15").symlink_to("/opt/python/bin/python3.15")
     image.write(root, "/etc/apt/sources.list", "")
     image.chroot(root, "systemctl", "disable", "firewalld")
 
@@ -164,7 +166,7 @@ def make_box(directory: Path) -> Path:
     image.write(root, "/home/vagrant/.ssh/authorized_keys", key.read_text())
     image.chroot(root, "chown", "-R", "vagrant:", "/home/vagrant")
     # A virtual environment with the libraries in it: under emulation, pip would need a quarter of an hour.
-    image.chroot(root, "python3", "-m", "venv", "/srv/shoal/.venv")
+    image.chroot(root, "python3.15", "-m", "venv", "/srv/shoal/.venv")
     image.chroot(root, "sh", "-c", "/srv/shoal/.venv/bin/pip install -q /srv/wheels/*.whl")
     kernel, initrd = image.make_bootable(root, directory / "disk")
     box.mkdir()

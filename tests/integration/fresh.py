@@ -1,4 +1,4 @@
-"""Machines with nothing on them but a new Debian, and their way to the packages of Debian and PyPI."""
+"""Machines with nothing on them but a new Debian, and their way to the packages of Debian, PyPI and conda-forge."""
 
 import fcntl
 import os
@@ -20,11 +20,13 @@ from urllib.parse import urlsplit
 from lab.paths import ROOT, TOOLS
 from tests.integration.systemd import Machine
 from tests.releases import require_clone
+from tests.support.conda import download_locked_python
 from tests.support.waiting import DEADLINE_S
 
 PLACE = TOOLS / "fresh"
 KEYS = "/usr/share/keyrings/debian-archive-keyring.gpg"
 PORT = 3128
+CONDA_PATH = "/conda"
 PYPI = ("pypi.org", "files.pythonhosted.org")
 AUTHORITIES = Path("/etc/ssl/certs/ca-certificates.crt")
 
@@ -88,6 +90,8 @@ def running(disk: Path, root: Path, name: str, *, all_services: bool = False) ->
     )
     shutil.copy(AUTHORITIES, etc / "relay.crt")
     (etc / "pip.conf").write_text(f"[global]\nproxy = http://127.0.0.1:{PORT}\ncert = /etc/relay.crt\n")
+    (etc / "conda").mkdir(exist_ok=True)
+    (etc / "conda/.condarc").write_text(f"channel_alias: http://127.0.0.1:{PORT}{CONDA_PATH}\n")
     found = Machine(disk, root, name, all_services=all_services)
     try:
         found.power_on()
@@ -108,7 +112,7 @@ def connect(left: Machine, right: Machine) -> None:
 
 
 class _Relay(BaseHTTPRequestHandler):
-    """A proxy to the mirror and to PyPI. Other hosts are refused."""
+    """A proxy to Debian's mirror and to PyPI, and a mirror of the locked Python. Other hosts are refused."""
 
     def do_CONNECT(self) -> None:
         host, _, port = self.path.partition(":")
@@ -125,6 +129,8 @@ class _Relay(BaseHTTPRequestHandler):
                     ways[ready].sendall(data)
 
     def do_GET(self) -> None:
+        if self.path.startswith(f"{CONDA_PATH}/"):
+            return self._send_locked_file(self.path.removeprefix(f"{CONDA_PATH}/"))
         asked = urlsplit(self.path)
         if asked.hostname is None or asked.hostname != urlsplit(mirror()).hostname:
             return self.send_error(403)
@@ -139,6 +145,17 @@ class _Relay(BaseHTTPRequestHandler):
         self.end_headers()
         shutil.copyfileobj(answer, self.wfile)
         return far.close()
+
+    def _send_locked_file(self, path: str) -> None:
+        directory = download_locked_python()
+        if path not in {str(file.relative_to(directory)) for file in directory.rglob("*.conda")}:
+            return self.send_error(404)
+        content = (directory / path).read_bytes()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(content)))
+        self.end_headers()
+        self.wfile.write(content)
+        return None
 
     def log_message(self, format: str, *arguments: object) -> None:
         pass

@@ -3,9 +3,19 @@
 import os
 import shutil
 import subprocess
+import zlib
 from pathlib import Path
 
-from lab.paths import TOOLS
+from lab.paths import ROOT, TOOLS
+from tests.support.downloads import cached
+
+RUNTIME = ROOT / "script/runtime"
+
+
+def download_locked_python() -> Path:
+    """A mirror of conda-forge with the packages of requirements/python.txt. Made once."""
+    name = f"locked-python-{zlib.crc32((ROOT / 'requirements/python.txt').read_bytes()):08x}"
+    return cached(name, lambda root, _: subprocess.run([RUNTIME, "download", root], check=True))
 
 
 def conda(package: str) -> Path:

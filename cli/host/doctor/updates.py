@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from base import interpreter
 from base.hostsocket import DOCKER
 from base.oldcode import replaced_files
 from base.programs import ProgramError, run_program
@@ -44,7 +45,11 @@ def old_code(daemon: int, exec_root: Path) -> dict[str, set[str]]:
         pid = int(process.name)
         with suppress(OSError):  # it has ended
             kind = DAEMON if pid == daemon else _helper_kind(process, exec_root)
-            if kind and (files := replaced_files(pid)):
+            files = replaced_files(pid) if kind else set()
+            if kind == MONITORS:
+                # Each upgrade of the package replaces its Python, and monitors are meant to outlive an upgrade.
+                files = {file for file in files if not Path(file).is_relative_to(interpreter.ROOT)}
+            if files:
                 outdated.setdefault(kind, set()).update(files)
     return outdated
 

@@ -21,7 +21,8 @@ from base.hostsocket import DEFAULT_HOST
 SOCKET: Final = DEFAULT_HOST.removeprefix("unix://")
 SSH_FAILED: Final = 255
 ERROR_LINES: Final = 12
-_PRELUDE: Final = "set -eu; export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin\n"
+_PRELUDE: Final = "set -eu; export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin:/usr/lib/shoal/python/bin\n"
+"""A host may have no `python3` but that of the package. So programs for it must run on Python 3.11 and later."""
 _PADDING: Final = b"." * 16384 + b"\nend-of-padding\n"
 """Follows the password, because sudo-rs 0.2.5 reads 8 KiB with it, and discards the rest of them."""
 _SKIP_PADDING: Final = 'while read -r line && [ "$line" != end-of-padding ]; do :; done; exec "$@"'
@@ -75,7 +76,8 @@ class Host:
         with contextlib.ExitStack() as on_failure:
             on_failure.enter_context(self.daemon)
             self._become_root()
-            self._ssh.command = shlex.join([*self._sudo, "python3", "-I", "-c", _RELAY, SOCKET])
+            relay = ["sh", "-c", _PRELUDE + 'exec python3 -I -c "$@"', "sh", _RELAY, SOCKET]
+            self._ssh.command = shlex.join([*self._sudo, *relay])
             on_failure.pop_all()
         return self
 

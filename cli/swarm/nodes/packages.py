@@ -10,16 +10,16 @@ import io
 import re
 import tarfile
 from collections.abc import Sequence
+from compression import zstd
 from pathlib import Path
 from typing import Final, NamedTuple
-
-import zstandard
 
 from api.errors import InvalidArgument, ShoalError, Upstream
 from cli import output
 from cli.swarm.nodes import buildcache
 from cli.swarm.nodes.buildcache import Manager
 from cli.swarm.nodes.host import Host
+lazy from daemon.source import build_archive, is_complete, package_version
 
 LOG: Final = "/var/log/shoal-install.log"
 BUILD_MB: Final = 1024
@@ -84,15 +84,12 @@ tar -C $work/source -xzm --no-same-owner
 trap '[ $? = 0 ] || tail -n 12 {LOG} >&4; rm -rf $work' EXIT
 dpkg --configure -a 9>&- || true
 update 9>&- || true
-add python3-venv ca-certificates 9>&-
+add python3-venv binutils ca-certificates 9>&-
 renice -n 10 -p $$ || true
 echo 1000 >/proc/self/oom_score_adj || true
 cd $work/source
 export TMPDIR=$work/tmp PIP_CACHE_DIR=$work/cache
-python3 -m venv $work/venv
-$work/venv/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --only-binary=:all: \\
-    --require-hashes -r requirements/build.txt -r requirements/run.txt
-script/package --venv $work/venv
+script/package
 mv dist/shoal_*.deb {_FILE}
 """
 # pip chooses wheels by both.
@@ -138,7 +135,7 @@ def checked_file(path: str) -> PackageFile:
         name, version, architecture = fields["Package"], fields["Version"], fields["Architecture"]
     except OSError as error:
         raise InvalidArgument(f"cannot read the package {path}: {error.strerror or error}") from None
-    except ValueError, KeyError, EOFError, tarfile.TarError, zstandard.ZstdError:
+    except ValueError, KeyError, EOFError, tarfile.TarError, zstd.ZstdError:
         raise InvalidArgument(f"{path} is not a Debian package: script/package builds one") from None
     if name != "shoal":
         raise InvalidArgument(f"{path} is the package {name}, not shoal")
@@ -153,8 +150,6 @@ def _control_fields(path: Path) -> dict[str, str]:
         file.seek(len(b"!<arch>\n") + _AR_HEADER_BYTES + len(b"2.0\n"))
         header = file.read(_AR_HEADER_BYTES)
         member = file.read(int(header[48:58]))
-    if header.startswith(b"control.tar.zst"):
-        member = zstandard.ZstdDecompressor().decompressobj().decompress(member)
     with tarfile.open(fileobj=io.BytesIO(member)) as tar:
         control = tar.extractfile("./control")
         text = control.read().decode() if control else ""
@@ -162,9 +157,6 @@ def _control_fields(path: Path) -> dict[str, str]:
 
 
 def own_version() -> str:
-    # Imported late, as in cli.main: importing a command for a swarm loads no part of `daemon`.
-    from daemon.source import package_version
-
     return package_version()
 
 
@@ -216,8 +208,6 @@ class Offer:
 
     def _provide_package(self, managers: Sequence[Manager], builder: Manager | None) -> None:
         """Put a package of the client's own source on the host."""
-        from daemon.source import build_archive, is_complete
-
         if not is_complete():
             raise InvalidArgument("this installation of shoal lacks parts of its source: pass --package FILE")
         self._source, self._platform = build_archive(), self._host.run(_PLATFORM, what="check the host")
@@ -252,7 +242,7 @@ class Offer:
         try:
             host.run(_BUILD, what=f"build Shoal's package (see {LOG})", stdin=self._source)
         except Upstream as error:
-            hint = "The host has to reach its apt sources and PyPI. If it cannot, pass --package FILE"
+            hint = "The host has to reach its apt sources, PyPI and conda-forge. If it cannot, pass --package FILE"
             raise Upstream(f"{error.message}\n{hint}") from None
 
     def _upload_package(self, package: bytes) -> None:

@@ -19,7 +19,7 @@ from tests.support.waiting import DEADLINE_S, until
 PACKAGES = TOOLS / "compose/debs"
 WHEELS = "/srv/wheels"
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-NOT_SYNCED = (".git", ".venv", ".tools", "*.egg-info", "__pycache__")
+NOT_SYNCED = (".git", ".venv", ".python", ".tools", "*.egg-info", "__pycache__")
 
 pytestmark = [
     pytest.mark.root,
@@ -55,7 +55,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     """As Vagrant leaves it: the repository is in /srv/shoal, without what git ignores."""
     disk = tmp_path_factory.mktemp("machine") / "disk"
     locks = ["-r", "requirements/build.txt", "-r", "requirements/run.txt"]
-    download = [sys.executable, "-m", "pip", "download", "-q", "--only-binary=:all:", "--python-version=3.11"]
+    download = [sys.executable, "-m", "pip", "download", "-q", "--only-binary=:all:"]
     subprocess.run([*download, *locks, "-d", f"{disk}/up{WHEELS}"], cwd=ROOT, check=True)
     machine = Machine(disk)
     try:
@@ -73,7 +73,8 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
 
 
 def provision(machine: Machine) -> None:
-    here = ("APT_CONFIG=/srv/apt.conf", "PIP_NO_INDEX=1", f"PIP_FIND_LINKS={WHEELS}")
+    python = Path(sys.executable).resolve()  # the machine reaches no conda-forge
+    here = ("APT_CONFIG=/srv/apt.conf", "PIP_NO_INDEX=1", f"PIP_FIND_LINKS={WHEELS}", f"PYTHON={python}")
     machine.run("env", PATH, "HOME=/root", *here, f"/srv/shoal/{COMPOSE_TEST.name}/provision", timeout_s=200)
 
 

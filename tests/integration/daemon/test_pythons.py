@@ -1,11 +1,10 @@
-"""The daemon under other builds of Python, and installed by other tools.
-
-conda-forge's builds lack functions that Debian's have, and load more modules from files, which a process in a chroot
-can't do.
-"""
+"""The daemon on the Python that the package carries, and installed by other tools."""
 
 import shutil
+import ssl
 import sys
+import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -15,14 +14,9 @@ from lab.paths import ROOT, TOOLS
 from tests.integration.daemon.helperprocesses import PAGE_FLAGS, run, use_helper_processes
 from tests.integration.shoald import running
 from tests.releases import require_clone
-from tests.support.conda import conda
+from tests.support.conda import RUNTIME, conda
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.timeout(900),
-    pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is missing: it fetches conda-forge's Python"),
-]
-CACHE = TOOLS / "pythons"
+pytestmark = [pytest.mark.root, pytest.mark.timeout(900)]
 LOCKED = ROOT / "requirements/run.txt"
 
 
@@ -32,14 +26,29 @@ def smoke_test(shoal: list[str | Path], directory: Path, **daemon: Path) -> None
         use_helper_processes(found.at("1.44"), shoal, directory)
 
 
-@pytest.mark.parametrize("version", ["3.11", "3.15"])
-def test_the_locked_libraries_on_the_oldest_and_the_newest_python(version: str) -> None:
-    python = conda(f"python={version}") / "python"
-    venv = CACHE / f"locked-{version}"
-    if not (venv / LOCKED.name).exists() or (venv / LOCKED.name).read_bytes() != LOCKED.read_bytes():
-        run(python, "-m", "venv", "--clear", venv)  # with its own pip: Debian 12's does not run on this Python
-        run(venv / "bin/pip", "install", "--no-compile", "--no-deps", "-r", LOCKED)
-        shutil.copy(LOCKED, venv)
+@pytest.fixture(scope="module")
+def python(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """The locked one. It is moved after its installation, as in the package."""
+    with tempfile.TemporaryDirectory(dir=TOOLS) as directory:
+        built, prefix = tmp_path_factory.mktemp("runtime") / "python", Path(directory, "python")
+        run(RUNTIME, "install", built, "--prefix", prefix)
+        shutil.move(built, prefix)
+        yield prefix / "bin/python3"
+
+
+def test_the_locked_python_has_the_hosts_authorities_and_time_zones(python: Path) -> None:
+    """Without the environment, in which development machines often name the authorities."""
+    program = "import ssl; print(*sorted(c['serialNumber'] for c in ssl.create_default_context().get_ca_certs()))"
+    hosts = ssl.create_default_context(cafile="/etc/ssl/certs/ca-certificates.crt").get_ca_certs()
+    assert run("env", "-i", python, "-c", program).split() == sorted(each["serialNumber"] for each in hosts)
+    program = "import os, zoneinfo; print(os.path.realpath(zoneinfo.TZPATH[0]))"
+    assert run("env", "-i", python, "-c", program).strip() == "/usr/share/zoneinfo"
+
+
+def test_the_locked_libraries_on_the_locked_python(python: Path) -> None:
+    venv = python.parents[2] / "venv"
+    run(python, "-m", "venv", venv)
+    run(venv / "bin/pip", "install", "--no-compile", "--no-deps", "-r", LOCKED)
     smoke_test([venv / "bin/python", "-m", "cli"], ROOT, python=venv / "bin/python")
 
 
@@ -55,22 +64,10 @@ def head() -> str:
     return run("git", "-C", ROOT, "rev-parse", "HEAD").strip()
 
 
-@pytest.mark.parametrize(
-    ("build", "tool", "source"),
-    [
-        ("3.11", "pip", "wheel"),
-        ("3.12", "pipx", "wheel"),
-        ("3.13", "uv", "git"),
-        ("3.14", "pip", "git"),
-        ("3.15", "pipx", "git"),
-        ("debian", "uv", "wheel"),
-    ],
-)
-def test_installation_with_other_python_versions(
-    build: str, tool: str, source: str, wheel: Path, tmp_path: Path
-) -> None:
+@pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is missing: it fetches pipx and uv")
+@pytest.mark.parametrize(("tool", "source"), [("pip", "wheel"), ("pipx", "git"), ("uv", "git")])
+def test_installation_by_other_tools(tool: str, source: str, python: Path, wheel: Path, tmp_path: Path) -> None:
     """Of the last commit, with the newest libraries that pyproject.toml allows."""
-    python = Path("/usr/bin/python3") if build == "debian" else conda(f"python={build}") / "python"
     package = wheel if source == "wheel" else f"git+file://localhost{ROOT}@{head()}"
     home, programs = tmp_path / "home", tmp_path / "bin"
     if tool == "pip":
@@ -87,9 +84,8 @@ def test_installation_with_other_python_versions(
     smoke_test([programs / "shoal"], Path("/"), program=shoald)
 
 
-def test_the_client_installs_from_wheels_on_the_newest_python(wheel: Path, tmp_path: Path) -> None:
-    """Homebrew's pipx takes a new Python long before a host's distribution does, and a laptop may have no compiler."""
-    run(conda("python=3.15") / "python", "-m", "venv", tmp_path)
+def test_the_client_installs_without_a_compiler(python: Path, wheel: Path, tmp_path: Path) -> None:
+    run(python, "-m", "venv", tmp_path)
     run(tmp_path / "bin/pip", "install", "--only-binary=:all:", wheel)
     for command in COMMANDS:
         assert command in run(tmp_path / "bin/shoal", command, "--help")

@@ -13,6 +13,7 @@ PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 RUN = [dependency for dependency in PYPROJECT["project"]["dependencies"] if "darwin" not in dependency]
 DECLARED = {
     "build": PYPROJECT["build-system"]["requires"],
+    "fetch": PYPROJECT["dependency-groups"]["fetch"],
     "run": RUN,
     "test": RUN + PYPROJECT["project"]["optional-dependencies"]["test"],
 }
@@ -50,8 +51,11 @@ def test_tests_run_with_the_versions_that_users_get():
     }
 
 
-def test_bundled_libraries_do_not_depend_on_the_python_version():
-    """`script/package --python` builds for another Python, but pip evaluates markers for the one that runs it."""
-    assert not [
-        requirement for requirement in locked("run") if re.search(r"python_(full_)?version", str(requirement.marker))
-    ]
+def test_the_locked_python_is_the_required_one_on_both_architectures():
+    series = (ROOT / ".python-version").read_text().strip()
+    assert PYPROJECT["project"]["requires-python"] == f">={series}"
+    for line in entries("python"):
+        assert re.fullmatch(r"linux-\w+/[\w.-]+\.conda [0-9a-f]{64}", line)
+    pythons = re.findall(rf"linux-(\w+)/python-({series}\.\d+)-", "\n".join(entries("python")))
+    assert [architecture for architecture, _ in pythons] == ["64", "aarch64"]
+    assert pythons[0][1] == pythons[1][1]

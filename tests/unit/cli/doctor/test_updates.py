@@ -20,6 +20,18 @@ def test_a_process_is_named_once_its_program_is_replaced(tmp_path):
             assert f"the update of a program has not reached {name}" in [finding.what for finding in findings]
 
 
+def test_a_monitor_is_not_named_for_the_python_that_an_upgrade_of_shoal_has_replaced(tmp_path, monkeypatch):
+    program = tmp_path / "python3"
+    shutil.copy("/bin/sh", program)
+    command = [program, "-c", "echo; read line", "/worker/engine/runtime/zygote.py"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        program.unlink()
+        assert str(program) in updates.old_code(0, tmp_path)[updates.MONITORS]
+        monkeypatch.setattr(updates.interpreter, "ROOT", str(tmp_path))
+        assert str(program) not in updates.old_code(0, tmp_path).get(updates.MONITORS, ())
+
+
 def test_shared_memory_data_and_generated_code_are_not_old_code():
     maps = (
         "1-2 rw-s 0 00:01 7 /dev/zero (deleted)\n2-3 r-xp 0 00:01 8 /memfd:crun (deleted)\n"
