@@ -13,6 +13,11 @@ from lab.paths import ROOT
 from tests.support.downloads import cached
 
 START = "import sys; from daemon.main import main; sys.exit(main(sys.argv[1:]))"
+_START_EITHER = """import sys
+lazy import cli.main, daemon.main
+is_command = sys.argv[1:] and not sys.argv[1].startswith("-")
+sys.exit((cli if is_command else daemon).main.main(sys.argv[1:]))"""
+"""From 0.10.0 on, the daemon's program is no longer the client too."""
 
 
 class Release(NamedTuple):
@@ -64,13 +69,18 @@ def require(release: Release) -> None:
 
 
 def unpack(release: Release, tree: Path) -> list[str]:
-    """Returns the command that starts the release's daemon. Skips the test in a checkout without that commit."""
+    """Returns the command that starts the release's daemon, or its client if a command follows. Skips the test in a
+    checkout without that commit."""
     require(release)
     archive = subprocess.run(["git", "-C", str(ROOT), "archive", release.commit], stdout=subprocess.PIPE, check=True)
     subprocess.run(["tar", "-x", "-C", str(tree), "--exclude=tests"], input=archive.stdout, check=True)
     # 0.1.0 needs functions that some builds of Python lack.
     python = str(_debian_python()) if release.version == "0.1.0" else sys.executable
-    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={tree}", python, "-P", "-c", START]
+    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={tree}", python, "-P", "-c", _start_of(tree)]
+
+
+def _start_of(tree: Path) -> str:
+    return _START_EITHER if (tree / "shoal.py").exists() else START
 
 
 def _debian_python() -> Path:
@@ -100,7 +110,7 @@ def build_package(release: Release) -> Path:
 
 def client_prefix(tree: Path) -> list[str]:
     """Returns the `Project.prefix` that runs an unpacked release. Its first argument is this checkout's program."""
-    start = f"import sys; del sys.argv[1]; {START}"
+    start = f"import sys; del sys.argv[1]; {_start_of(tree)}"
     return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", start]
 
 
