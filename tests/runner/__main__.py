@@ -1,10 +1,7 @@
 """The program behind script/test, which installs what it needs first."""
 
 import argparse
-import compileall
 import contextlib
-import os
-import platform
 import signal
 import subprocess
 import sys
@@ -13,14 +10,14 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.runner import catalog, costs, execute, hints, record, report, rotation, tiers
+from tests.runner import catalog, costs, hints, plan, record, report, rotation, tiers
 from tests.runner.catalog import ROOT
 from tests.runner.changes import AREAS_FILE, PASSED_FILE, Changes, read_areas, read_passed, write_passed
 from tests.runner.cpuclock import CpuClock
-from tests.runner.options import is_for_maintainers, parse, select_plan
-from tests.runner.plan import Plan
+from tests.runner.options import is_for_maintainers, parse, select_further_jobs, select_jobs
 from tests.runner.process import Result
-from tests.runner.schedule import Job, Phase
+from tests.runner.run import Run, is_permitted, is_supported
+from tests.runner.schedule import estimate
 from tests.runner.suite import Suite
 
 
@@ -57,6 +54,7 @@ def _reading(file: Path) -> Iterator[None]:
 
 def main(words: Sequence[str]) -> int:
     options = parse(words)
+    began_s = time.monotonic() - options.spent
     if options.conformance:
         return subprocess.call([sys.executable, "-m", "tests.conformance"])
     suite = read_suite()
@@ -64,34 +62,37 @@ def main(words: Sequence[str]) -> int:
         if not any(catalog.matches(function, [path]) for function in suite.functions):
             raise UsageError(f"{path} has no tests")
     changes = read_changes(suite)
-    if options.changed and not any(changes.list_due()):
+    if options.due and not any(changes.list_due()):
         print("no package has changed since its tests passed")
         return 0
-    plan = select_plan(suite, changes, options)
-    if not plan.jobs:
+    jobs, further = select_jobs(suite, changes, options), select_further_jobs(suite, changes, options)
+    if not jobs and not further:
         raise UsageError("these options select no test")
-    report.print_plan(plan.jobs, with_jobs=options.list)
     if options.list:
-        report.print_hints(hints.describe_budgets(suite, plan))
+        fitting, omitted = plan.fit(further, plan.CI_S - estimate(jobs, plan.CORES).seconds)
+        report.print_plan([*jobs, *fitting], with_jobs=True)
+        report.print_omitted(omitted, suite.rotation.share)
+        report.print_hints(hints.describe_budget(suite))
         return 0
     if options.record and not CpuClock().is_counting:
         raise UsageError("--record needs root, and a kernel with performance counters (perf_event_open)")
-    return _test(suite, changes, plan, options)
+    report.print_plan(jobs, with_jobs=False)
+    with _running(suite, changes, options) as run:
+        run.run_all(jobs)
+        if further and not run.has_stopped:
+            run.run_while_time_lasts(further, began_s)
+    return _conclude(suite, run, options)
 
 
-def _test(suite: Suite, changes: Changes, plan: Plan, options: argparse.Namespace) -> int:
-    jobs = plan.jobs
-    if platform.machine() != "x86_64" and any(job.stage == "kernel" for job in jobs):
-        print("kernel: skipped, it needs an x86_64 machine")
-        jobs = [job for job in jobs if job.stage != "kernel"]
-    possible = [job for job in jobs if job.phase is Phase.WITHOUT_ROOT or os.geteuid() == 0]
-    _prepare(possible)
-    began_s = time.monotonic()
-    results = _run(suite, changes, possible, options)
-    report.print_summary(results, time.monotonic() - began_s)
+def _conclude(suite: Suite, run: Run, options: argparse.Namespace) -> int:
+    results, jobs = run.results, list(filter(is_supported, run.jobs))
+    report.print_omitted(run.omitted, suite.rotation.share)
+    report.print_summary(results, time.monotonic() - run.began_s)
     if is_for_maintainers(options):
-        report.print_hints([*hints.describe_budgets(suite, plan), *hints.describe_records(suite, results)])
-    for stage in dict.fromkeys(job.stage for job in jobs if job not in possible):
+        report.print_hints([*hints.describe_budget(suite), *hints.describe_records(suite, results)])
+    if len(jobs) < len(run.jobs):
+        print("kernel: skipped, it needs an x86_64 machine")
+    for stage in dict.fromkeys(job.stage for job in jobs if not is_permitted(job)):
         print(f"{stage}: NOT RUN, it needs root")
     if sum(result.passed for result in results) < len(jobs):
         print("FAILED")
@@ -99,39 +100,27 @@ def _test(suite: Suite, changes: Changes, plan: Plan, options: argparse.Namespac
     if jobs and not any(result.outcomes for result in results):
         raise UsageError("these options select no test")
     ran = {result.job.stage for result in results if result.tests("passed")}
-    not_run = [stage for stage in dict.fromkeys(job.stage for job in plan.jobs) if stage not in ran]
+    not_run = [stage for stage in dict.fromkeys(job.stage for job in run.jobs) if stage not in ran]
     print(f"no failure, but not run: {' '.join(not_run)}" if not_run else "all ok")
     return 0
 
 
-def _prepare(jobs: Sequence[Job]) -> None:
-    if any(job.stage in ("integration", "differential", "generated") for job in jobs):
-        # Debian may no longer have the newest dockerd. The tests that need it are skipped then.
-        subprocess.run([ROOT / "script/bootstrap", "--test", "--newest"], check=False)
-    if any(job.stage == "kernel" for job in jobs):
-        compileall.compile_dir(ROOT / "tests", quiet=1)  # in the emulator it takes minutes
-
-
-def _run(suite: Suite, changes: Changes, jobs: Sequence[Job], options: argparse.Namespace) -> list[Result]:
-    results: list[Result] = []
+@contextlib.contextmanager
+def _running(suite: Suite, changes: Changes, options: argparse.Namespace) -> Iterator[Run]:
     with contextlib.ExitStack() as stack:
         # A short path, because that of a socket has at most 108 bytes.
         temporary = tempfile.TemporaryDirectory(prefix="s", dir="/tmp", ignore_cleanup_errors=True)
         directory = Path(stack.enter_context(temporary))
         directory.chmod(0o711)
         print(f"the output of running jobs is in {directory}/*/output")
+        run = Run(directory, options)
         if options.coverage:
             stack.enter_context(_coverage(directory / "coverage"))
         if options.record:
-            stack.callback(_record, suite, results)  # also what an interrupted run has measured
+            stack.callback(_record, suite, run.results)  # also what an interrupted run has measured
         if options.mark_passed:
-            stack.callback(_mark_passed, changes, results)
-        for result in stack.enter_context(contextlib.closing(execute.run(jobs, directory, options.arguments))):
-            results.append(result)
-            report.print_result(result, verbose=options.verbose or len(jobs) == 1)
-            if options.fail_fast and not result.passed and not execute.gets_second_try(result):
-                break
-    return results
+            stack.callback(_mark_passed, changes, run.results)
+        yield run
 
 
 def _mark_passed(changes: Changes, results: Sequence[Result]) -> None:

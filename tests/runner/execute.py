@@ -1,15 +1,19 @@
 """Runs jobs in their order, as many at once as the schedule allows."""
 
 import itertools
+import math
 import os
 import time
 from collections.abc import Generator, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.runner.process import Process, Result
 from tests.runner.schedule import Job, Phase, may_start, order_jobs
+
+_numbers = itertools.count()
 
 
 def cores() -> int:
@@ -21,13 +25,22 @@ def gets_second_try(result: Result) -> bool:
     return result.was_only_late and result.job.phase is Phase.REAL_HOSTS
 
 
-def run(jobs: Iterable[Job], directory: Path, arguments: Sequence[str]) -> Generator[Result]:
+class Deadlines(NamedTuple):
+    """By `time.monotonic`."""
+
+    last_start_s: float = math.inf
+    interruption_s: float = math.inf
+
+
+def run(jobs: Iterable[Job], directory: Path, arguments: Sequence[str], deadlines: Deadlines) -> Generator[Result]:
     """Yields each result at its job's end. Closing the generator ends the jobs that still run."""
-    waiting, running, numbers = order_jobs(jobs), list[Process](), itertools.count()
+    waiting, running = order_jobs(jobs), list[Process]()
     try:
-        while waiting or running:
+        while (waiting or running) and time.monotonic() < deadlines.interruption_s:
+            if time.monotonic() > deadlines.last_start_s:
+                waiting.clear()
             while waiting and may_start(waiting[0], [process.job for process in running], cores()):
-                running.append(Process(waiting.pop(0), directory / str(next(numbers)), arguments))
+                running.append(Process(waiting.pop(0), directory / str(next(_numbers)), arguments))
             time.sleep(0.05)
             for process in [process for process in running if process.has_ended()]:
                 result = process.result()

@@ -12,13 +12,10 @@ from tests.runner.suite import Suite
 _NOTICEABLE_CPU_S = 2
 
 
-def describe_budgets(suite: Suite, selection: plan.Plan) -> Iterator[str]:
+def describe_budget(suite: Suite) -> Iterator[str]:
     seconds = estimate(suite.default, plan.CORES).seconds
     if seconds > plan.DEFAULT_S:
         yield f"the default run needs {seconds / 60:.1f} min by its records; move tests to the rotation in tiers.toml"
-    if selection.omitted:
-        commands = f"script/test --changed and script/test --share {suite.rotation.share}"
-        yield f"no time for {len(selection.omitted)} jobs; {commands} run them"
 
 
 def describe_records(suite: Suite, results: Sequence[Result]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""What CI runs, within its budget. Pure, so the same commit always gives the same plan, on any machine."""
+"""What CI runs after the default tests, in the time that they have left. Pure."""
 
 import random
 from collections.abc import Sequence
@@ -12,25 +12,31 @@ CORES = 2
 """The budgets are for a machine with so many."""
 DEFAULT_S = 14 * 60
 """For the estimate. The records are from a slow machine, where the installation then fills the promised 15 minutes."""
-CI_S = 35 * 60
+CI_S = 40 * 60
+"""From the start of the installation. CI plans its further jobs to end by then, and starts none later."""
+CI_LIMIT_S = 48 * 60
+"""CI interrupts the further jobs that still run. Removing their labs takes up to a minute."""
 
 
 class Plan(NamedTuple):
     jobs: list[Job]
     omitted: list[Job]
-    """They test a change, or belong to the day's share, but do not fit into CI's budget."""
+    """They do not fit into the time that is left."""
 
 
-def for_ci(suite: Suite, due: Sequence[Sequence[Job]] = ()) -> Plan:
-    """Returns the jobs of every commit. As far as the budget allows, those of the changed packages follow, and then
-    the day's share. `due`: as `Changes.list_due`."""
-    plan = Plan([*suite.default, *suite.timed, *suite.seeds], [])
+def list_further_jobs(suite: Suite, due: Sequence[Sequence[Job]] = ()) -> list[Job]:
+    """What CI runs after the default tests, the most important first: the jobs of every commit, those of the changed
+    packages, and the day's share. `due`: as `Changes.list_due`."""
     share = _order_by_turn(suite, suite.share(suite.rotation.share))
-    for job in dict.fromkeys([*order_due(suite, due), *share]):
-        if estimate([*plan.jobs, job], CORES).seconds <= CI_S:
-            plan.jobs.append(job)
-        else:
-            plan.omitted.append(job)
+    return list(dict.fromkeys([*suite.timed, *suite.seeds, *order_due(suite, due), *share]))
+
+
+def fit(jobs: Sequence[Job], left_s: float, slowdown: float = 1) -> Plan:
+    """`slowdown`: how much longer than their records jobs take on this machine."""
+    plan = Plan([], [])
+    for job in jobs:
+        fits = estimate([*plan.jobs, job], CORES).seconds * slowdown <= left_s
+        (plan.jobs if fits else plan.omitted).append(job)
     return plan
 
 

@@ -37,6 +37,13 @@ def print_result(result: Result, *, verbose: bool) -> None:
             print(f"    {line}")
 
 
+def print_omitted(jobs: Sequence[Job], share: int) -> None:
+    for title in sorted(map(_title, jobs)):
+        print(f"left out: {title}")
+    if jobs:
+        print(f"no time for {len(jobs)} jobs; script/test with --only timed,seeds, --due and --share {share} runs them")
+
+
 def print_hints(hints: Iterable[str]) -> None:
     for hint in hints:
         print(f"hint: {hint}")

@@ -2,7 +2,7 @@
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
@@ -22,6 +22,8 @@ UNRECORDED = {Phase.WITHOUT_ROOT: Cost(1, 1), Phase.REAL_HOSTS: Cost(10, 20), Ph
 """Only tests on real hosts are expected to wait."""
 BATCH_S = 60
 """Tests without root share a process for about this long, because most of their files take less time than its start."""
+SHORT_BATCH_S = 20
+"""For a run of about a minute, so that it uses all cores."""
 
 
 class Suite:
@@ -36,13 +38,25 @@ class Suite:
         self._timed = [function.id for function in here if function.timed]
         self._untimed = {function.id: tiers.of_function(function.id) for function in here if not function.timed}
 
+    @property
+    def checks(self) -> list[Job]:
+        return [self._command(name, name, Phase.WITHOUT_ROOT, command) for name, command in commands.CHECKS.items()]
+
     @cached_property
     def default(self) -> list[Job]:
-        jobs = [self._command(name, name, Phase.WITHOUT_ROOT, command) for name, command in commands.CHECKS.items()]
-        chosen = [function for function, tiers in self._untimed.items() if Tier.DEFAULT in tiers]
+        return [*self.checks, *self._default_jobs(self._untimed, BATCH_S)]
+
+    def unit_tests_in(self, files: Collection[str]) -> list[Job]:
+        """Those of the default run."""
+        functions = (function for function in self._untimed if _stage(function) == "unit")
+        return self._default_jobs((function for function in functions if file_of(function) in files), SHORT_BATCH_S)
+
+    def _default_jobs(self, candidates: Iterable[str], batch_s: float) -> list[Job]:
+        jobs = []
+        chosen = [function for function in candidates if Tier.DEFAULT in self._untimed[function]]
         for stage, functions in _grouped(chosen, _stage).items():
             files = [self._tests(file, own, Tier.DEFAULT) for file, own in _grouped(functions, self._job_name).items()]
-            jobs += self._batches(stage, files) if stage in WITHOUT_ROOT else files
+            jobs += self._batches(stage, files, batch_s) if stage in WITHOUT_ROOT else files
         return jobs
 
     @cached_property
@@ -117,10 +131,10 @@ class Suite:
         jobs = [self._tests(f"{file} (timed)", own, None) for file, own in _grouped(functions, file_of).items()]
         return [replace(job, stage="timed", phase=Phase.ALONE) for job in jobs]
 
-    def _batches(self, stage: str, files: Sequence[Job]) -> list[Job]:
+    def _batches(self, stage: str, files: Sequence[Job], batch_s: float) -> list[Job]:
         """Neighboring files stay together, because they import the same modules."""
         seconds = [job.cost.seconds - START.seconds for job in files]
-        length_s = sum(seconds) / math.ceil(sum(seconds) / BATCH_S)
+        length_s = sum(seconds) / math.ceil(sum(seconds) / batch_s)
         batches, start_s = defaultdict[int, list[str]](list), 0.0
         for job, job_s in zip(files, seconds, strict=True):
             batches[int((start_s + job_s / 2) / length_s)] += job.functions

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from lab.paths import ROOT
+from tests.runner import plan
 from tests.runner.cpuclock import CpuClock
 from tests.support.waiting import DEADLINE_S, until
 
@@ -116,13 +117,21 @@ def test_ci_runs_the_default_tests_the_share_of_the_commit_and_the_timed_tests(c
     assert checkout.notes() == ["unit", "second", "timed"]
 
 
+def test_ci_without_time_runs_the_default_tests_and_lists_the_others(checkout):
+    checkout.add("unit/test_unit.py", noting("unit"), "@pytest.mark.timed", noting("timed"))
+    checkout.commit("2026-12-29T12:00:00Z")
+    output = checkout.run("--ci", f"--spent={plan.CI_LIMIT_S}", *WITHOUT_COMMANDS)
+    assert checkout.notes() == ["unit"]
+    assert "left out: tests/unit/test_unit.py (timed)\nno time for 1 jobs" in output
+
+
 def test_ci_runs_the_tests_of_a_changed_package_until_they_are_marked_as_passed(checkout):
     checkout.write("tests/areas.toml", 'product = ["e2e/"]')
     checkout.add("unit/test_unit.py", noting("unit"))
     checkout.add("e2e/test_good.py", noting("good"))
     checkout.add("e2e/test_bad.py", "def test_bad(): assert not note('bad')")
     checkout.set_shares({"tests/e2e/test_good.py": 2, "tests/e2e/test_bad.py": 2})
-    checkout.run("--changed", "--mark-passed", status=1)
+    checkout.run("--due", "--mark-passed", status=1)
     checkout.commit("2026-12-29T12:00:00Z")
     checkout.run("--ci", *WITHOUT_COMMANDS, status=1)
     assert checkout.notes() == ["unit", "bad"]

@@ -46,9 +46,10 @@ class Checkout:
         return {job.name for jobs in self.read().list_due() for job in jobs}
 
     def select(self):
-        selected = plan.for_ci(self.suite, self.read().list_due()).jobs
+        left_s = plan.CI_S - estimate(self.suite.default, plan.CORES).seconds
+        selected = plan.fit(plan.list_further_jobs(self.suite, self.read().list_due()), left_s).jobs
         assert len(set(selected)) == len(selected)
-        assert estimate(selected, plan.CORES).seconds <= plan.CI_S
+        assert estimate(selected, plan.CORES).seconds <= left_s
         return {job.name: job for job in selected if job in self.suite.rotating}
 
 

@@ -78,10 +78,8 @@ def test_ci_runs_the_share_of_its_day_and_no_other():
     other_file = "tests/e2e/test_b.py"
     rotation = replace(FIRST_DAY, shares={FILE: 1, other_file: 2})
     suite = suite_of(CORE, f"{other_file}::test", UNIT, rotation=rotation)
-    selection = plan.for_ci(suite)
-    assert selections(selection.jobs) == [((UNIT,), Tier.DEFAULT), ((CORE,), None)]
-    assert selection.omitted == []
-    assert list(hints.describe_budgets(suite, selection)) == []
+    assert selections(plan.list_further_jobs(suite)) == [((CORE,), None)]
+    assert list(hints.describe_budget(suite)) == []
 
 
 def test_ci_keeps_its_budget_with_many_unrecorded_tests_and_omits_others_at_each_turn():
@@ -90,19 +88,23 @@ def test_ci_keeps_its_budget_with_many_unrecorded_tests_and_omits_others_at_each
     never_run = set(files)
     for turn in range(4):
         suite = suite_of(*functions, UNIT, rotation=Rotation(turn * len(SHARES), dict.fromkeys(files, 1)))
-        selection = plan.for_ci(suite)
-        assert selection == plan.for_ci(suite)
+        selection = plan.fit(plan.list_further_jobs(suite), plan.CI_S)
         assert 0.8 * plan.CI_S < estimate(selection.jobs, plan.CORES).seconds <= plan.CI_S
-        assert f"no time for {len(selection.omitted)} jobs;" in next(hints.describe_budgets(suite, selection))
+        assert selection.omitted
         never_run -= {job.name for job in selection.jobs}
     assert never_run == set()
 
 
-def test_a_default_run_over_its_budget_is_a_hint_and_omits_no_default_test():
-    suite = suite_of(UNIT, costs={UNIT: Cost(1, 2 * plan.CI_S)})
-    selection = plan.for_ci(suite)
-    assert selections(selection.jobs) == [((UNIT,), Tier.DEFAULT)]
-    assert "the default run needs 70.0 min" in next(hints.describe_budgets(suite, selection))
+def test_a_slow_machine_gets_fewer_jobs_and_a_long_job_displaces_no_later_one():
+    first, long, last = job("first", 1, 10, Phase.ALONE), job("long", 1, 50, Phase.ALONE), job("last", 1, 10)
+    assert plan.fit([first, long, last], 100) == ([first, long, last], [])
+    assert plan.fit([first, long, last], 100, slowdown=2) == ([first, last], [long])
+    assert plan.fit([first, long, last], -1) == ([], [first, long, last])
+
+
+def test_a_default_run_over_its_budget_is_a_hint():
+    suite = suite_of(UNIT, costs={UNIT: Cost(1, 70 * 60)})
+    assert "the default run needs 70.0 min" in next(hints.describe_budget(suite))
 
 
 def test_missing_and_outdated_records_are_hints():
