@@ -53,7 +53,7 @@ def follow(person, page, heading):
 def run_ci_job(job):
     """The workflow of the guide, without the installation of the client."""
     script = re.search(r"run: \|\n(.*?)```", (ROOT / "docs/guides/ci.md").read_text(), re.DOTALL)[1]
-    commands = [line for line in script.splitlines() if "pipx install" not in line]
+    commands = [line for line in script.splitlines() if "uv tool install" not in line]
     return job.run("\n".join([f"SHOAL_CONTEXT=$(base64 <{job.context})", *commands]))
 
 
