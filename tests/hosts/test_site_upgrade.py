@@ -70,6 +70,7 @@ RUN_OLD = """run -d --name old --health-cmd true --health-interval 1s busybox sh
 trap "echo stopped; exit 7" TERM; echo started; while :; do sleep 1; done'"""
 CHECKS = "inspect --format '{{json .State.Health.Log}}' old"
 HIDE_PYTHON = "mount --bind /dev/null /usr/bin/python3; mount -t tmpfs none /usr/lib/python3.13"
+IN_DAEMON = "nsenter -m -t $(systemctl show -P MainPID shoald)"
 REGISTRY = "10.0.0.100:5000"
 
 
@@ -215,8 +216,9 @@ def test_an_upgrade_fails_no_request_and_restarts_no_task(package, old_package, 
         old("deploy", *file)
 
         # From here on, neither the daemon nor `shoal node` can use the host's Python.
-        site.shell("a", f"{HIDE_PYTHON}; systemctl restart shoald")
-        site.shell("a", "! nsenter -m -t $(systemctl show -P MainPID shoald) /usr/bin/python3 -V")
+        # A new daemon may join the mount namespace of the last one.
+        site.shell("a", f"{IN_DAEMON} sh -ec '{HIDE_PYTHON}'; {HIDE_PYTHON}; systemctl restart shoald")
+        site.shell("a", f"! {IN_DAEMON} /usr/bin/python3 -V")
         site.node("upgrade", "--package", str(package))
         image = f"{REGISTRY}/private"
         site.shell("b", f"{DOCKER} tag busybox {image}; {DOCKER} push {image}")

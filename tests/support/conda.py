@@ -23,7 +23,7 @@ def conda(package: str) -> Path:
     place = TOOLS / "pythons" / package.replace("=", "-")
     if not (place / "complete").exists():
         shutil.rmtree(place, ignore_errors=True)
-        create = ["micromamba", "create", "-y", "-q", "-p", place, "--override-channels", "-c", "conda-forge", package]
-        subprocess.run(create, env=os.environ | {"MAMBA_REGISTER_ENVS": "false"}, check=True)
+        create = ["micromamba", "create", "-y", "-q", f"--prefix={place}", "--override-channels", "-c", "conda-forge"]
+        subprocess.run([*create, package], env=os.environ | {"MAMBA_REGISTER_ENVS": "false"}, check=True)
         (place / "complete").touch()
     return place / "bin"
