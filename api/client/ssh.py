@@ -1,7 +1,8 @@
 """Reaches a daemon as the docker CLI does, with `ssh HOST docker system dial-stdio`, but over one SSH connection.
 
 The first `ssh` becomes the master of the others (ControlMaster). The docker commands that we start find an `ssh` in
-their PATH that uses the same master.
+their PATH that uses the same master. If ssh_config shares connections, its master is used, and outlives the
+command.
 """
 
 import contextlib
@@ -16,8 +17,9 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
-from urllib.parse import unquote
+from urllib.parse import SplitResult, unquote, urlsplit
 
+from api.client import sshconfig
 from api.client.target import Target
 from api.errors import NotFound
 
@@ -35,13 +37,17 @@ class SshTransport:
             raise NotFound(f"cannot reach the daemon at {target.name}: ssh is not in the PATH")
         url = target.url
         self._directory = Path(tempfile.mkdtemp(prefix="shoal-", dir="/tmp"))  # a socket's path must be short
-        self._ssh = [os.path.abspath(program), "-o", f"ControlPath={self._directory}/%C"]
-        self._destination = [
-            *([] if target.may_prompt else ["-oBatchMode=yes"]),
-            *(["-l", unquote(url.username)] if url.username else []),
-            *(["-p", str(url.port)] if url.port else []),
-            *("--", _host_of(url.netloc)),
-        ]
+        program, self._host = os.path.abspath(program), _host_of(url.netloc)
+        self._borrowed: list[str] = []
+        if target.login_like:
+            model = _host_of(urlsplit(target.login_like).netloc)
+            self._borrowed = sshconfig.borrow_login(program, self._host, model, has_user=bool(url.username))
+        self._destination = [*([] if target.may_prompt else ["-oBatchMode=yes"]), *self._borrowed, *_arguments_for(url)]
+        if (control := sshconfig.find_shared_control(program, self._destination)) is not None:
+            self._ssh, self._control = [program], control
+        else:
+            self._ssh = [program, "-o", f"ControlPath={self._directory}/%C"]
+            self._control = ["ControlMaster=auto", f"ControlPersist={IDLE_S}"]
         daemon = ["--host", f"unix://{unquote(url.path)}"] if url.path.strip("/") else []
         self.command = shlex.join(["docker", *daemon, "system", "dial-stdio"])
         """On the host, it connects its standard streams to the daemon."""
@@ -52,7 +58,7 @@ class SshTransport:
 
     def command_line(self, remote: str) -> list[str]:
         """Runs a command line on the host, over the same connection."""
-        options = ["ControlMaster=auto", f"ControlPersist={IDLE_S}", "ConnectTimeout=30", "ServerAliveInterval=15"]
+        options = [*self._control, "ConnectTimeout=30", "ServerAliveInterval=15"]
         options += ["RemoteCommand=none", "ClearAllForwardings=yes"]  # the user's settings for interactive logins
         return [*self._ssh, "-T", *(f"-o{option}" for option in options), *self._destination, remote]
 
@@ -83,7 +89,11 @@ class SshTransport:
         wrapper = self._directory / "bin/ssh"
         if not wrapper.exists():
             wrapper.parent.mkdir()
-            wrapper.write_text(f'#!/bin/sh\nexec {shlex.join(self._ssh)} -oControlMaster=no "$@"\n')
+            lines = ["#!/bin/sh", f'exec {shlex.join(self._ssh)} -oControlMaster=no "$@"', ""]
+            if self._borrowed:  # only for this host, because git may run this ssh too
+                pattern, options = shlex.quote(f" -- {self._host} "), shlex.join(self._borrowed)
+                lines.insert(1, f'case " $* " in *{pattern}*) set -- {options} "$@" ;; esac')
+            wrapper.write_text("\n".join(lines))
             wrapper.chmod(0o700)
         return base | {"PATH": os.pathsep.join([str(wrapper.parent), base.get("PATH", os.defpath)])}
 
@@ -102,6 +112,20 @@ class SshTransport:
             process.kill()
             process.wait()
         shutil.rmtree(self._directory, ignore_errors=True)
+
+
+def renew_shared_login(url: str) -> None:
+    """A master of ssh_config keeps the groups of its login. So it takes no new sessions, while its open ones go on."""
+    if program := shutil.which("ssh"):
+        sshconfig.run(program, ["-O", "stop", *_arguments_for(urlsplit(url))])
+
+
+def _arguments_for(url: SplitResult) -> list[str]:
+    return [
+        *(["-l", unquote(url.username)] if url.username else []),
+        *(["-p", str(url.port)] if url.port else []),
+        *("--", _host_of(url.netloc)),
+    ]
 
 
 @contextlib.contextmanager

@@ -32,6 +32,8 @@ class Target(NamedTuple):
     """The context names another manager of the same swarm."""
     may_prompt: bool = True
     """ssh may ask for a password, or about an unknown host key. Otherwise it fails."""
+    login_like: str = ""
+    """The `ssh://` URL whose settings in ssh_config apply, if this host has none of its own."""
 
     @property
     def name(self) -> str:

@@ -61,7 +61,9 @@ def list_for_ssh(nodes: Sequence[NodeView], url: str, node_id: str) -> list[Mana
     """`url`: the one that has reached the manager `node_id`.
 
     The labels name the logins of whoever has added the hosts, so anybody else keeps their own user. The socket's path
-    stays too, because it may be that of the readers.
+    stays too, because it may be that of the readers. A label's host may be an alias of one user's ssh_config,
+    so the advertised address counts too. A URL without a user may get it from a `Host` block that the other managers
+    lack, so the label's user counts too.
     """
     reached = urlsplit(url)
     user = "".join(reached.netloc.rpartition("@")[:2])
@@ -69,10 +71,12 @@ def list_for_ssh(nodes: Sequence[NodeView], url: str, node_id: str) -> list[Mana
     has_added_hosts = (own := known.get(node_id)) is not None and own.user == user
     managers = []
     for node, _, advertised in _managers_among(nodes):
-        default = SshAddress(user, advertised.rpartition(":")[0], f":{reached.port}" if reached.port else "")
-        address = known[node.id] or default
-        netloc = "".join(address if has_added_hosts else address._replace(user=user))
-        managers.append(Manager(host=f"ssh://{netloc}{reached.path}", name=node.shown_name, node_id=node.id))
+        host = advertised.rpartition(":")[0]
+        label = known[node.id] or SshAddress(user, host, f":{reached.port}" if reached.port else "")
+        first = label if has_added_hosts else label._replace(user=user)
+        addresses = (first, first if user else label, first._replace(host=host))
+        for netloc in dict.fromkeys(map("".join, addresses)):
+            managers.append(Manager(host=f"ssh://{netloc}{reached.path}", name=node.shown_name, node_id=node.id))
     return managers
 
 

@@ -116,11 +116,18 @@ class _Race:
         threading.Thread(target=run, name="probe", daemon=True).start()
 
     def start_others(
-        self, target: Target, managers: Sequence[Manager], swarm_id: str, *, needs_leader: bool = True
+        self,
+        target: Target,
+        managers: Sequence[Manager],
+        swarm_id: str,
+        *,
+        needs_leader: bool = True,
+        login_like: str = "",
     ) -> None:
+        """`login_like`: see `Target`. Not for a context's next address, which the docker CLI must reach too."""
         for manager in managers:
             if (other := target.at(manager.host)) is not None:
-                client = Client(other._replace(may_prompt=False))
+                client = Client(other._replace(may_prompt=False, login_like=login_like))
                 self.start(Probe(client, manager, needs_leader=needs_leader), swarm_id)
 
     def wait(self, timeout_s: float | None) -> bool:
@@ -163,7 +170,7 @@ def choose_manager(target: Target, *, needs_leader: bool) -> Probe:
         race.wait(HEAD_START_S)
         if not stays():
             others = [entry for entry in known.managers if entry.host != target.host]
-            race.start_others(target, others, known.swarm_id, needs_leader=needs_leader)
+            race.start_others(target, others, known.swarm_id, needs_leader=needs_leader, login_like=target.host)
         while not stays() and race.find_success() is None:
             has_responded = own in race.ended and not isinstance(own.error, Unreachable)
             if not race.wait(began + OTHERS_S - time.monotonic() if has_responded else None):

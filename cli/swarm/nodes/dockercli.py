@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from api.client.ssh import renew_shared_login
 from base.hostsocket import DOCKER_SOCKET, LINK_CONFIG
 from cli.swarm.nodes import packages
 from cli.swarm.nodes.facts import Facts
@@ -25,8 +26,12 @@ def list_steps(host: Host, facts: Facts) -> Iterator[Step]:
     if facts.docker_socket == "free" and facts.has_systemd:
         yield f"link {DOCKER_SOCKET} to Shoal's socket", lambda: host.run(_LINK, what=f"link {DOCKER_SOCKET}")
     if host.user not in ("root", *facts.docker_users.split(",")):
-        text = f"add {host.user} to the group docker"
-        yield text, lambda: host.run('usermod -aG docker "$1"', host.user, what="add the user to the group")
+        yield f"add {host.user} to the group docker", lambda: _add_to_group(host)
+
+
+def _add_to_group(host: Host) -> None:
+    host.run('usermod -aG docker "$1"', host.user, what="add the user to the group")
+    renew_shared_login(host.url)
 
 
 def describe_other_engine(host: Host, facts: Facts) -> str:

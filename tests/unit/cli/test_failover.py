@@ -291,9 +291,19 @@ NODES = [
 @pytest.mark.parametrize(
     ("url", "expected"),
     [
-        ("ssh://root@m1/s", "root@one.example.com/s ubuntu@[2001:db8::2]:2222/s root@10.0.0.3/s"),
-        ("ssh://ann@m1/reader", "ann@one.example.com/reader ann@[2001:db8::2]:2222/reader ann@10.0.0.3/reader"),
-        ("ssh://alias:23", "one.example.com [2001:db8::2]:2222 10.0.0.3:23"),
+        (
+            "ssh://root@m1/s",
+            "root@one.example.com/s root@10.0.0.1/s ubuntu@[2001:db8::2]:2222/s ubuntu@10.0.0.2:2222/s root@10.0.0.3/s",
+        ),
+        (
+            "ssh://ann@m1/r",
+            "ann@one.example.com/r ann@10.0.0.1/r ann@[2001:db8::2]:2222/r ann@10.0.0.2:2222/r ann@10.0.0.3/r",
+        ),
+        (
+            "ssh://alias:23",
+            "one.example.com root@one.example.com 10.0.0.1 "
+            "[2001:db8::2]:2222 ubuntu@[2001:db8::2]:2222 10.0.0.2:2222 10.0.0.3:23",
+        ),
     ],
 )
 def test_ssh_keeps_a_colleagues_user_and_socket(url, expected):
