@@ -8,6 +8,9 @@ from api.types.base import Api, Record
 
 FIREWALL_SERVICE: Final = "firewall"
 """On the peer channel. A manager sends `FirewallRequest`, and the node returns its `NodeFirewall`."""
+FIRST_PORT: Final = "{first}"
+LAST_PORT: Final = "{last}"
+PORT_RANGE: Final = f"{FIRST_PORT}-{LAST_PORT}"
 
 
 class FirewallRequest(Record, frozen=True, kw_only=True):
@@ -22,6 +25,10 @@ class FilteredPort(Api, kw_only=True):
     """As `8080/tcp`."""
     command: str = ""
     """Opens it. Empty if the node has an error."""
+    range_command: str = ""
+    """Opens a range of such ports, with `FIRST_PORT` and `LAST_PORT` in place of its ends. 0.10.0 sends none."""
+    redirects_to: str = ""
+    """Only of the HTTP proxy's port for HTTP: its port for HTTPS, as `443/tcp`."""
 
 
 class NodeFirewall(Api, kw_only=True):

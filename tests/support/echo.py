@@ -3,6 +3,8 @@
 serve PORT...                         prints a line when it listens
 ask SECONDS ADDRESS,PORT,PROTOCOL...  prints a JSON list: the address that each server has seen, or null
 watch ADDRESS,PORT,PROTOCOL...        asks until its input ends, and prints the ports that have responded
+hold ADDRESS,PORT,PROTOCOL...         keeps one flow to each. For each line of input, it prints a JSON list: whether
+                                      each responds. TCP needs a server that echoes
 flood ADDRESS PORT tcp|udp COUNT [BYTES]   prints a JSON object with the failures and the seconds
 """
 
@@ -72,6 +74,26 @@ def watch(targets):
     return sorted(reached - {None})
 
 
+def hold(targets):
+    clients = [
+        socket.socket(socket.AF_INET6 if ":" in target[0] else socket.AF_INET, KINDS[target[2]]) for target in targets
+    ]
+    for client, (address, port, _) in zip(clients, targets, strict=True):
+        client.settimeout(1)
+        client.connect((address, int(port)))
+    for _ in sys.stdin:
+        with ThreadPoolExecutor(len(clients)) as pool:
+            print(json.dumps(list(pool.map(responds, clients))), flush=True)
+
+
+def responds(client):
+    try:
+        client.send(b"x")
+        return bool(client.recv(100))
+    except OSError:
+        return False
+
+
 def count_repeated_syns():
     with open("/proc/net/netstat") as file:
         names, values = (line.split() for line in file if line.startswith("TcpExt:"))
@@ -94,6 +116,8 @@ def main(command, *words):
     elif command == "ask":
         with ThreadPoolExecutor(len(words)) as pool:
             print(json.dumps(list(pool.map(lambda text: ask(*text.split(","), float(words[0])), words[1:]))))
+    elif command == "hold":
+        hold([text.split(",") for text in words])
     elif command == "watch":
         print(json.dumps(watch([text.split(",") for text in words])))
     else:

@@ -58,9 +58,9 @@ class Firewall:
 
 
 def _iptables(suffix: str) -> Firewall:
-    both = f"for t in iptables{suffix} ip6tables{suffix}; do"
+    both = f"for t in 'iptables{suffix} -w' 'ip6tables{suffix} -w'; do"
     return Firewall(
-        f"""ip6tables{suffix} -A INPUT -p ipv6-icmp -j ACCEPT
+        f"""ip6tables{suffix} -w -A INPUT -p ipv6-icmp -j ACCEPT
         {both}
             $t -A INPUT -i lo -j ACCEPT
             $t -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT

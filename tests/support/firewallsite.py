@@ -167,8 +167,7 @@ def check_forward_rules(site: Site) -> None:
     site.allow("iptables")
     site.expect(site.without_firewall)
     site.admin("""for t in iptables ip6tables; do
-        $t -N DOCKER-USER; $t -I FORWARD -j DOCKER-USER
-        $t -A DOCKER-USER -m conntrack --ctstate ESTABLISHED -j RETURN; $t -A DOCKER-USER -i eth0 -j DROP
+        $t -A FORWARD -m conntrack --ctstate ESTABLISHED -j ACCEPT; $t -A FORWARD -i eth0 -j DROP
     done""")
     forwarded = [target for target in site.targets if target[1] == CONTAINER6 or target in site.ipv4]
     assert set(site.ask(forwarded)) == {target for target in forwarded if target[1] == PROGRAM}

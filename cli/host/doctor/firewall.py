@@ -113,8 +113,8 @@ def diagnose_published_ports(own: Sequence[NodeFirewall], nodes: Sequence[NodeFi
         yield warning("ports", text, "run shoal doctor there")
     # This host's own result counts if the manager has none.
     checked = [node for node in nodes if not node.unchecked]
-    for filtered, text in group_filtered(checked or own):
-        yield warning("ports", text, f"if it should be, run there: {filtered.command}")
+    for text, command in group_filtered(checked or own):
+        yield warning("ports", text, f"if it should be, run there: {command}")
     for text in describe_unchecked(nodes or own):
         yield warning("ports", text, "check that shoald runs and responds there, and repeat this command")
 

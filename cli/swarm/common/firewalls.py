@@ -1,17 +1,24 @@
 """Says on which nodes a published port is not open to everyone. That is often intended, so it fails no command."""
 
-from collections.abc import Collection, Iterator, Sequence
-from typing import Final
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import Forbidden, NotSupported, ShoalError
-from api.types.firewall import FilteredPort, NodeFirewall
+from api.types.firewall import FIRST_PORT, LAST_PORT, NodeFirewall
 
 NODES_MAX: Final = 5
 LINES_MAX: Final = 10
 THIS_HOST: Final = "this host"
+
+
+class _Closed(NamedTuple):
+    protocol: str
+    number: int
+    command: str
+    range_command: str
 
 
 def read(client: Client) -> list[NodeFirewall]:
@@ -37,15 +44,40 @@ def _report_failure(node: str, error: ShoalError) -> list[NodeFirewall]:
     return [NodeFirewall(node=node, unchecked=error.message)]
 
 
-def group_filtered(nodes: Sequence[NodeFirewall]) -> Iterator[tuple[FilteredPort, str]]:
-    """Each port and command once, with a sentence that names its nodes. Pure."""
-    names: dict[tuple[str, str], list[str]] = {}
+def group_filtered(nodes: Sequence[NodeFirewall], only: Collection[str] | None = None) -> Iterator[tuple[str, str]]:
+    """A sentence that names the nodes, and the command, for each port or range of ports. Pure.
+
+    Args:
+        only: the ports of interest, as `8080/tcp`. A route with HTTPS also needs the port for HTTP, for its redirects
+            and its certificate.
+    """
+    names: dict[_Closed, list[str]] = {}
     for node in nodes:
         for filtered in node.filtered:
-            names.setdefault((filtered.port, filtered.command), []).append(node.node)
-    for (port, command), node_names in names.items():
-        text = f"port {port} is not open to everyone on {_format_nodes(node_names)}"
-        yield FilteredPort(port=port, command=command), text
+            if only is None or filtered.port in only or filtered.redirects_to in only:
+                number, _, protocol = filtered.port.partition("/")
+                closed = _Closed(protocol, int(number), filtered.command, filtered.range_command)
+                names.setdefault(closed, []).append(node.node)
+    for first, *others in _list_ranges(names):
+        subject, command = f"port {first.number}", first.command
+        if others:
+            last = others[-1].number
+            subject = f"port range {first.number}-{last}"
+            command = first.range_command.replace(FIRST_PORT, str(first.number)).replace(LAST_PORT, str(last))
+        yield f"{subject}/{first.protocol} is not open to everyone on {_format_nodes(names[first])}", command
+
+
+def _list_ranges(names: Mapping[_Closed, Sequence[str]]) -> list[list[_Closed]]:
+    """Consecutive ports that one command opens on the same nodes. `names`: the nodes of each port."""
+    ranges: list[list[_Closed]] = []
+    latest: dict[tuple[str, ...], list[_Closed]] = {}
+    for closed in sorted(names):
+        kind = (closed.protocol, closed.range_command, *names[closed])
+        if not (closed.range_command and kind in latest and latest[kind][-1].number + 1 == closed.number):
+            latest[kind] = []
+            ranges.append(latest[kind])
+        latest[kind].append(closed)
+    return ranges
 
 
 def describe(nodes: Sequence[NodeFirewall]) -> list[str]:
@@ -54,12 +86,8 @@ def describe(nodes: Sequence[NodeFirewall]) -> list[str]:
 
 
 def describe_filtered(nodes: Sequence[NodeFirewall], only: Collection[str] | None) -> list[str]:
-    """`only`: the ports of interest, as `8080/tcp`. Pure."""
-    lines = [
-        f"{text}. If it should be, run there: {filtered.command}"
-        for filtered, text in group_filtered(nodes)
-        if only is None or filtered.port in only
-    ]
+    """`only`: see `group_filtered`. Pure."""
+    lines = [f"{text}. If it should be, run there: {command}" for text, command in group_filtered(nodes, only)]
     if len(lines) > LINES_MAX:
         lines[LINES_MAX:] = ["more ports are not open to everyone: shoal doctor lists them"]
     return lines

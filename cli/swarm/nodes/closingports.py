@@ -1,37 +1,62 @@
-"""The upgrade to the release whose published ports obey the host's firewall closes no port by surprise."""
+"""An upgrade closes no published port by surprise."""
 
+from collections.abc import Sequence
 from importlib import resources
-from typing import Final
+from typing import Final, NamedTuple
 
 from api.errors import Upstream
 from base.text import parse_release_series
 from cli import output
 from cli.swarm.nodes.host import Host
 
-FIRST_SERIES: Final = (0, 10)
-_CONFIRMED: Final = "/run/shoal-upgrade-confirmed"
-"""Without this file, the package stops such an upgrade (script/package)."""
+
+class Check(NamedTuple):
+    """A release that may close ports."""
+
+    name: str
+    """The argument of `cli/host/closingports.py`."""
+    series: tuple[int, int]
+    confirmation: str
+    """Without this file, the package stops such an upgrade (script/package). It lasts until the next boot, so each
+    release has its own."""
+    line: str
+    """For the plan, with the two columns of the program's output."""
 
 
-def is_affected(running: str, offered: str) -> bool:
+_CHECKS: Final = (
+    Check(
+        "ports",
+        (0, 10),
+        "/run/shoal-upgrade-confirmed",
+        "its firewall will decide on port {}. If that should stay public, run there: {}",
+    ),
+    Check(
+        "rules",
+        (0, 11),
+        "/run/shoal-docker-user-confirmed",
+        "this rule will begin to apply, and may close published ports: {}. If it is outdated, run there: {}",
+    ),
+)
+
+
+def select_checks(running: str, offered: str) -> list[Check]:
     """Takes two versions."""
-    return parse_release_series(running) < FIRST_SERIES <= parse_release_series(offered)
+    return [check for check in _CHECKS if parse_release_series(running) < check.series <= parse_release_series(offered)]
 
 
-def list_ports(host: Host) -> list[str]:
-    """A line of the plan for each port that may close."""
+def list_risks(host: Host, checks: Sequence[Check]) -> list[str]:
+    """A line of the plan for each thing that may close a port."""
     program = resources.files("cli.host").joinpath("closingports.py").read_bytes()  # it runs only on Linux
-    try:
-        printed = host.run("python3 -I -", what="list the published ports", stdin=program)
-    except Upstream as error:  # the package would stop there too, so this needs the same confirmation
-        return [output.make_printable(f"a firewall may close its published ports: {error.message}")]
-    return [
-        output.make_printable(
-            f"its firewall will decide on port {port}. If that should stay public, run there: {command}"
-        )
-        for port, _, command in (line.partition("\t") for line in printed.splitlines())
-    ]
+    lines = []
+    for check in checks:
+        try:
+            printed = host.run('python3 -I - "$1"', check.name, what="check the firewall", stdin=program)
+        except Upstream as error:  # the package would stop there too, so this needs the same confirmation
+            lines.append(f"a firewall may close its published ports: {error.message}")
+        else:
+            lines += [check.line.format(*line.rpartition("\t")[::2]) for line in printed.splitlines()]
+    return list(map(output.make_printable, dict.fromkeys(lines)))
 
 
-def confirm(host: Host) -> None:
-    host.run(f"touch {_CONFIRMED}", what="confirm the upgrade")
+def confirm(host: Host, checks: Sequence[Check]) -> None:
+    host.run('touch "$@"', *(check.confirmation for check in checks), what="confirm the upgrade")

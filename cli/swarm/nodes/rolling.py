@@ -2,7 +2,7 @@
 
 import argparse
 import contextlib
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from api.client.client import Client
@@ -35,15 +35,15 @@ def upgrade(args: argparse.Namespace) -> str:
         version = node.description.engine.engine_version
         package = packages.describe(args.package, name_of(node), node.description.platform.architecture)
         lines = [f"upgrade {name_of(node)} from {version} to {package}. {_SETUP}"]
-        if closingports.is_affected(version, planned):
+        if checks := closingports.select_checks(version, planned):
             with Host(ssh_of(node)) as host:
-                if ports := closingports.list_ports(host):
-                    lines += ports
-                    with_closing_ports.add(node.id)
+                if risks := closingports.list_risks(host, checks):
+                    lines += risks
+                    with_closing_ports[node.id] = checks
         return "\n  ".join(lines)
 
     asked: set[Manager] = set()
-    with_closing_ports: set[str] = set()
+    with_closing_ports: dict[str, list[closingports.Check]] = {}
     return _run_node_by_node(
         args, plan, lambda turn: turn.upgrade(asked, with_closing_ports), "upgraded", has_package=bool(args.package)
     )
@@ -128,8 +128,8 @@ class _Turn:
         if self._fetch_info().swarm.node_id != node.id:
             raise Conflict(f"{host.name} is not this node. Correct its address: shoal node add USER@HOST")
 
-    def upgrade(self, asked: set[Manager], with_closing_ports: Collection[str]) -> bool:
-        """`with_closing_ports`: the nodes whose published ports the confirmed plan has listed."""
+    def upgrade(self, asked: set[Manager], with_closing_ports: Mapping[str, list[closingports.Check]]) -> bool:
+        """`with_closing_ports`: by node, the checks whose results the confirmed plan has listed."""
         if not (installed := self._read_facts().package):
             raise InvalidArgument(
                 "Shoal's package is not completely installed. Run dpkg --configure -a, or upgrade by hand"
@@ -146,7 +146,7 @@ class _Turn:
             )
         check_no_skip(self._before.nodes, self._node.id, version)
         if self._node.id in with_closing_ports:
-            closingports.confirm(self._host)
+            closingports.confirm(self._host, with_closing_ports[self._node.id])
         output.note(f"{self._name}: installing {version}")
         offer.install(managers_among(self._before.nodes), builder=self._choose_builder(asked))
         if version == installed and not offer.has_changes:

@@ -39,9 +39,14 @@ class SwarmFirewalls:
         has_routes = any(httplabels.routes(service.spec.labels) for service in nodes.view.all(Service))
 
         async def ask(node: Node) -> NodeFirewall:
-            ports = list(mesh_ports)
-            if has_routes:
-                ports += _list_proxy_ports(nodes.view, node)
+            proxy_ports = _list_proxy_ports(nodes.view, node) if has_routes else []
+            firewall = await try_ports(node, [*mesh_ports, *proxy_ports])
+            for filtered in firewall.filtered:
+                if filtered.port in proxy_ports[:1]:
+                    filtered.redirects_to = proxy_ports[1]
+            return firewall
+
+        async def try_ports(node: Node, ports: list[str]) -> NodeFirewall:
             if node.id == nodes.own_id:
                 return await self._engine.networks.describe_firewall(ports)
             async with nodes.connect(node, FIREWALL_SERVICE) as stream:
@@ -55,7 +60,8 @@ class SwarmFirewalls:
 
 
 def _list_proxy_ports(view: View, node: Node) -> list[str]:
-    """A deployment requests its URLs from within the swarm, so their responses say nothing about the firewall."""
+    """For HTTP and for HTTPS. A deployment requests its URLs from within the swarm, so their responses say nothing
+    about the firewall."""
     from manager.httpproxy.routes import listeners_of  # a host without a swarm does not load the manager
 
     listeners = listeners_of(view, node)

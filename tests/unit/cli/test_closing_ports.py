@@ -7,7 +7,7 @@ import pytest
 
 from api.errors import Upstream
 from cli.host import closingports
-from cli.swarm.nodes.closingports import is_affected, list_ports
+from cli.swarm.nodes.closingports import list_risks, select_checks
 from daemon.swarm.state import STATE_FILE
 
 MESH = {"table": "shoal_0123abcd_mesh", "family": "ip"}
@@ -34,7 +34,7 @@ def firewall(policy, **chains):
     [
         ([], False),
         (firewall("drop"), True),
-        (firewall("accept", input=[TO_USER], user=[TO_USER], forward=[DROP]), False),
+        (firewall("accept", input=[TO_USER], user=[{"return": None}], forward=[DROP]), False),
         (firewall("accept", input=[TO_USER], user=[DROP]), True),
         (firewall("accept", input=[{"xt": {"type": "target", "name": "REJECT"}}]), True),
         (firewall("accept", input=[{"vmap": {"data": "@verdicts"}}]), True),
@@ -63,10 +63,25 @@ def test_the_older_iptables_count_too(listing, command):
     assert dict(closingports.list_closing(PUBLISHED, {"iptables-legacy": listing})).get("8080/tcp") == command
 
 
-def test_only_the_step_to_this_release_is_affected():
-    assert is_affected("0.9.0+68fba7d7", "0.10.0+2027")
-    assert not is_affected("0.10.0", "0.10.1")
-    assert not is_affected("0.8.0", "0.9.0")
+@pytest.mark.parametrize(
+    ("running", "offered", "names"),
+    [
+        ("0.9.0+68fba7d7", "0.10.0+2027", ["ports"]),
+        ("0.10.0", "0.11.0", ["rules"]),
+        ("0.9.0", "0.11.0", ["ports", "rules"]),
+        ("0.11.0", "0.11.1", []),
+        ("0.8.0", "0.9.0", []),
+    ],
+)
+def test_each_check_is_for_the_step_to_its_release(running, offered, names):
+    assert [check.name for check in select_checks(running, offered)] == names
+
+
+def test_the_plan_of_an_upgrade_lists_the_rules():
+    host = Mock(run=Mock(return_value="DOCKER-USER -j DROP\tiptables -D DOCKER-USER -j DROP\n"))
+    (line,) = list_risks(host, select_checks("0.10.0", "0.11.0"))
+    assert line.endswith("ports: DOCKER-USER -j DROP. If it is outdated, run there: iptables -D DOCKER-USER -j DROP")
+    assert host.run.call_args.args[1] == "rules"
 
 
 @pytest.fixture
@@ -104,7 +119,9 @@ def test_a_swarm_whose_ports_are_not_in_the_kernel_stops_it_behind_a_firewall(ru
 
 def test_the_plan_of_an_upgrade_names_a_host_that_cannot_tell():
     host = Mock(run=Mock(side_effect=Upstream("no listing")))
-    assert list_ports(host) == ["a firewall may close its published ports: no listing"]
+    assert list_risks(host, select_checks("0.9.0", "0.11.0")) == [
+        "a firewall may close its published ports: no listing"
+    ]
 
 
 def test_any_input_chain_closes_all_ports_without_a_return_path(run_on):

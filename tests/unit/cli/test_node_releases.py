@@ -51,7 +51,7 @@ def test_a_dry_run_refuses_a_skip(monkeypatch, versions, is_refused):
     nodes = list(map(node, "ab", versions, strict=True))
     state = SimpleNamespace(nodes=nodes, order_workers_first=lambda names: nodes)
     monkeypatch.setattr(packages, "own_version", lambda: VERSION)
-    monkeypatch.setattr(rolling.closingports, "is_affected", lambda *versions: False)  # these nodes have no hosts
+    monkeypatch.setattr(rolling.closingports, "select_checks", lambda *versions: [])  # these nodes have no hosts
     monkeypatch.setattr(
         rolling, "_run_node_by_node", lambda given, plan, *rest, **options: [plan(state, node) for node in nodes]
     )

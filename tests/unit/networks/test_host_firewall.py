@@ -33,17 +33,6 @@ def test_only_another_programs_input_chain_is_a_firewall():
     assert chains("ip6 filter INPUT input")
 
 
-@pytest.mark.parametrize(
-    ("chain", "command"),
-    [
-        ("ip filter INPUT input", "iptables -I INPUT -p udp --dport 53 -j ACCEPT"),
-        ("inet my;table in input", "nft insert rule inet 'my;table' in udp dport 53 accept"),
-    ],
-)
-def test_the_command_fits_the_firewall(chain, command):
-    assert inputchains.command_to_open(chains(chain), "53/udp") == command
-
-
 def test_each_family_has_its_own_ports_and_nodes():
     ports = [HostPort("tcp", "0.0.0.0", 80), HostPort("udp", "10.0.0.1", 53), HostPort("tcp", "::", 81)]
     four, six = (gaterules.list_elements(family, ports, [], ["10.0.0.2", "fd00::2"], {}) for family in (IPV4, IPV6))

@@ -1,12 +1,13 @@
 """Lets packets of containers pass other firewalls: firewalld, nftables and the older iptables. See `foreignrules`."""
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Mapping, Sequence
 from pathlib import Path
 
 from api.errors import Internal
 from base.offload import Pool
-from worker.engine.networks.firewall import foreignrules, legacy
+from worker.engine.networks.firewall import foreignrules, legacy, userchain
 from worker.engine.networks.firewall.firewalld import Firewalld
 from worker.engine.networks.firewall.foreignrules import Chain, ForeignChain, Step
 from worker.engine.networks.kernel.links import all_links
@@ -28,6 +29,8 @@ class Firewalls:
         self._nft = nft
         self._pool = pool
         self._firewalld = Firewalld()
+        self._lock = asyncio.Lock()
+        """The older iptables name a rule by its position, which an inserted rule changes."""
         self._states: Mapping[ForeignChain, bytes] = {}
         """Of the older iptables, when we last looked."""
         self._failures: dict[str, str] = {}
@@ -41,7 +44,33 @@ class Firewalls:
         """Let packets of these networks pass other programs' firewalls. A failure is logged once."""
         links = [*(record.bridge for record in networks), *self.links]
         in_zone = await self._run_or_log("firewalld", self._firewalld.update(links))
-        await self.update_chains(networks, in_zone=in_zone)
+        async with self._lock:
+            await self.update_chains(networks, in_zone=in_zone)
+
+    async def call_user_chains(self, listing: str) -> None:
+        """See `userchain`. `listing`: the JSON of `list chains`. A failure is logged once."""
+        async with self._lock:
+            for forward in userchain.find_in_nftables(listing):
+                await self._run_or_log(f"nft {forward.address} {userchain.NAME}", self._call_by_nft(forward))
+            for forward in await self._pool.run(_legacy_chains):
+                name = f"iptables-legacy {forward.address} {userchain.NAME}"
+                await self._run_or_log(name, self._call_by_iptables(forward))
+
+    async def _call_by_nft(self, forward: ForeignChain) -> None:
+        theirs = await self._read_chain(forward, forward.chain)
+        if theirs is None or not userchain.is_called(theirs):
+            await self._nft.run(userchain.to_nft_commands(forward, exists=theirs is not None))
+            self._log_call(forward)
+
+    async def _call_by_iptables(self, forward: ForeignChain) -> None:
+        listing = await self._pool.run(legacy.list_rules, forward)
+        exists = f"-N {userchain.NAME}" in listing.splitlines()
+        if exists and not userchain.is_called(legacy.read(listing, forward.chain)):
+            await self._pool.run(legacy.insert_jump, forward, userchain.NAME)
+            self._log_call(forward)
+
+    def _log_call(self, forward: ForeignChain) -> None:
+        log.info("added a jump to the administrator's chain chain='%s %s'", forward.address, userchain.NAME)
 
     async def update_chains(self, networks: Sequence[NetworkRecord], *, in_zone: bool) -> None:
         """Without networks, our chains are removed. `in_zone`: firewalld already lets their packets pass."""
@@ -61,11 +90,11 @@ class Firewalls:
         self._states = await self._pool.run(_read_legacy_states)
         self.deciding = frozenset(deciding)
 
-    async def _run_or_log(self, name: str, work: Awaitable[bool]) -> bool:
+    async def _run_or_log(self, name: str, work: Awaitable[bool | None]) -> bool:
         """Returns the result of `work`, or False if it fails."""
         failure, result = "", False
         try:
-            result = await work
+            result = bool(await work)
         except Internal as error:
             failure = error.message
         if failure and failure != self._failures.get(name):

@@ -45,6 +45,8 @@ OWN = "SHOAL-"
 """Prefix of our chains' names. Each daemon has its own chain."""
 
 REFUSALS = ("drop", "reject")
+SOURCES, INVALID = "saddr", "invalid"
+"""In the text of a rule that applies only to listed source addresses, or only to packets that belong to no flow."""
 
 
 def own_chain_name(table: str) -> str:
@@ -96,6 +98,12 @@ def _format_statement(name: str, value: Any) -> str:
             return f'{key} "{link}"'
         case "match", {"op": "==", "left": {"meta": {"key": "nfproto"}}, "right": family}:
             return f"meta nfproto {family}"
+        case "match", {"op": "==" | "in", "left": {"payload": {"field": "saddr"}}}:
+            return SOURCES
+        case "xt", {"type": "match", "name": "set"}:  # an ipset, whose options are not listed
+            return SOURCES
+        case "match", {"op": "==" | "in", "left": {"ct": {"key": "state"}}, "right": "invalid"}:
+            return INVALID
     return "?"
 
 

@@ -7,7 +7,7 @@ port that is there without a DNAT rule only passes the firewall twice. The rules
 import asyncio
 import logging
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -20,10 +20,11 @@ from base.offload import Pool
 from worker.engine.networks.firewall import gaterules, inputchains, quote, rules
 from worker.engine.networks.firewall.gaterules import HostPort
 from worker.engine.networks.firewall.inputchains import InputChains
-from worker.engine.networks.firewall.rules import Element, Family
+from worker.engine.networks.firewall.rules import IPV4, IPV6, Element, Family
 from worker.engine.networks.kernel import nftelements, returnpath
 from worker.engine.networks.kernel.links import all_links
 from worker.engine.networks.kernel.nft import Nft, is_as_written
+from worker.engine.networks.model import NetworkRecord
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +39,17 @@ _PROTOCOLS: Final = {6: "tcp", 17: "udp", 132: "sctp"}
 class Gate:
     """One per daemon. The methods raise Internal if nftables refuses even the rules that close the ports."""
 
-    def __init__(self, daemon_table: str, nft: Nft, pool: Pool, *, is_enabled: bool) -> None:
+    def __init__(
+        self,
+        daemon_table: str,
+        nft: Nft,
+        pool: Pool,
+        call_user_chains: Callable[[str], Awaitable[None]],
+        *,
+        is_enabled: bool,
+    ) -> None:
+        """`call_user_chains`: that of `foreign.Firewalls`. Each `check` runs it, because those chains too must apply
+        before DNAT returns after a flush."""
         self.table = gaterules.table_name(daemon_table)
         self.trial_table = gaterules.trial_table_name(daemon_table)
         self.firewall = InputChains()
@@ -50,10 +61,13 @@ class Gate:
         self._owner = daemon_table
         self._nft = nft
         self._pool = pool
+        self._call_user_chains = call_user_chains
         self._is_enabled = is_enabled
         self._lock = asyncio.Lock()
         self._ports: dict[str, set[HostPort]] = {CONTAINERS: set(), MESH: set()}
         self._bridges: frozenset[str] = frozenset()
+        self._relayed_bridges: dict[Family, frozenset[str]] = {IPV4: frozenset(), IPV6: frozenset()}
+        self._proxy_ports: frozenset[int] = frozenset()
         self._nodes: dict[str, frozenset[str]] = {}
         self._is_active: bool | None = None
         """None before the first check, when the last daemon's rules may be there."""
@@ -80,10 +94,22 @@ class Gate:
             self._ports[source] = ports
             await self._update()
 
-    async def set_bridges(self, names: Iterable[str]) -> None:
-        """Connections from these interfaces pass no firewall."""
-        if (bridges := frozenset(names)) != self._bridges:
-            self._bridges = bridges
+    async def set_networks(self, networks: Sequence[NetworkRecord]) -> None:
+        """Connections from their bridges pass no firewall. An internal network reaches no published port, so it gets no
+        way to the HTTP proxy either."""
+        bridges = frozenset(record.bridge for record in networks)
+        relayed = {
+            IPV4: frozenset(record.bridge for record in networks if not record.internal),
+            IPV6: frozenset(record.bridge for record in networks if not record.internal and record.ipv6),
+        }
+        if (bridges, relayed) != (self._bridges, self._relayed_bridges):
+            self._bridges, self._relayed_bridges = bridges, relayed
+            await self._update()
+
+    async def set_proxy_ports(self, ports: Iterable[int]) -> None:
+        """The host's containers reach these TCP ports whenever the host itself does."""
+        if (proxy_ports := frozenset(ports)) != self._proxy_ports:
+            self._proxy_ports = proxy_ports
             await self._update()
 
     async def set_nodes(self, source: str, addresses: Iterable[str]) -> None:
@@ -101,8 +127,10 @@ class Gate:
     async def check(self) -> str:
         """Follow the host's firewall and interfaces, and repair the rules. Returns what was wrong, if anything."""
         async with self._lock:
+            listing = await self._nft.run("list chains", json=True)
+            await self._call_user_chains(listing)
             if self._is_enabled:
-                self.firewall = await self._pool.run(inputchains.find, await self._nft.run("list chains", json=True))
+                self.firewall = await self._pool.run(inputchains.find, listing)
             if not self._is_needed():
                 if self._is_active is not False:
                     await self._remove()
@@ -161,7 +189,7 @@ class Gate:
         """Each time, which also restores filters that another program has removed."""
         try:
             outside = await self._pool.run(_list_outside_links, self._bridges)
-            marks = {index: gaterules.mark_of(index) for index in outside.values()}
+            marks = {index: gaterules.mark_of(index) for index in (gaterules.LOOPBACK, *outside.values())}
             await self._pool.run(returnpath.install, self._owner, marks, set(self.outside.values()) - marks.keys())
         except OSError as error:
             self._set_error(str(error))
@@ -173,9 +201,13 @@ class Gate:
         ports = self._ports[CONTAINERS] | self._ports[MESH]
         inside = [*self._bridges, WIREGUARD_LINK]
         nodes = normalize(frozenset[str]().union(*self._nodes.values()))
+        relayed = {
+            family: gaterules.list_relay_elements(bridges, self._proxy_ports)
+            for family, bridges in self._relayed_bridges.items()
+        }
         wanted = {
-            family: gaterules.list_elements(family, ports, inside, nodes, self.outside)
-            for family in gaterules.families_of(ports)
+            family: gaterules.list_elements(family, ports, inside, nodes, self.outside) | relayed[family]
+            for family in gaterules.families_of(ports, relays_ipv6=bool(relayed[IPV6]))
         }
         before, self._written = self._written, None
         if before is None or before.keys() != wanted.keys() or not await self._adjust_elements(before, wanted):

@@ -12,6 +12,10 @@ connection from another machine goes through the host twice:
 
 The flow has a label and not a mark, because firewalls overwrite the marks of both packets and flows on the way. No rule
 here knows what a firewall allows.
+
+The HTTP proxy is a listening program, so no DNAT takes the host's containers past the firewall to it. Instead `relay`
+lets the first packet of such a connection arrive on the loopback interface, like one of the host itself. It keeps its
+addresses, and the firewall takes the later packets for those of an established flow.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -24,6 +28,8 @@ LABEL: Final = 117
 """One of conntrack's 128 label bits. Only flows that are never stored get it."""
 ADMIT_PRIORITY: Final = 2**31 - 16
 """After every firewall, and before conntrack stores the flow, which has the highest priority."""
+LOOPBACK: Final = 1
+"""The index of that interface, in every namespace."""
 _COPY: Final = 0xB4000000
 _MAY_FRAGMENT: Final = 0x02000000
 _INDEX_MASK: Final = 0x01FFFFFF
@@ -81,6 +87,11 @@ def list_elements(
     return frozenset(elements)
 
 
+def list_relay_elements(bridges: Iterable[str], ports: Collection[int]) -> frozenset[Element]:
+    """Further content of a table's sets. `bridges`: those whose containers reach the HTTP proxy's `ports`."""
+    return frozenset(("relayed", f"{quote.link(name)} . {port}", "") for name in bridges for port in ports)
+
+
 def render_table(table: str, family: Family, *, can_return: bool = True) -> str:
     """The table without elements, as one transaction that replaces the old table.
 
@@ -95,6 +106,7 @@ def render_table(table: str, family: Family, *, can_return: bool = True) -> str:
     else:
         decide, chains = ["drop"], []
     select = (
+        f'iifname "lo" meta mark {mark_of(LOOPBACK):#x} meta mark set 0',
         "ct status confirmed accept",
         "ct state != new accept",
         "iifname @inside accept",
@@ -110,6 +122,7 @@ def render_table(table: str, family: Family, *, can_return: bool = True) -> str:
             f"  set nodes {{ type {family.address}; }}",
             "  set ports { type inet_proto . inet_service; }",
             f"  set address_ports {{ type {family.address} . inet_proto . inet_service; }}",
+            "  set relayed { type ifname . inet_service; }",
             "  set copies { type mark; }",
             "  map returns { type ifname : mark; }",
             render_chain("decide", "", decide),
@@ -130,6 +143,10 @@ def _render_detour(family: Family) -> Iterator[str]:
     # A stored or redirected flow has the label only if another program's NAT rule came before `hold`.
     admit = ["ct status confirmed,dnat accept", f"ct label {LABEL} goto copy"]
     yield render_chain("admit", f"type filter hook input priority {ADMIT_PRIORITY}; policy accept;", admit)
+    # In the input hook, so the packet has passed reverse path filtering on its bridge, and is for no published port.
+    copy = f'meta mark set {mark_of(LOOPBACK):#x} dup to {"127.0.0.1" if family is IPV4 else "::1"} device "lo"'
+    relay = ["ct status dnat accept", f"ct state new iifname . tcp dport @relayed {copy} drop"]
+    yield render_chain("relay", "type filter hook input priority -450; policy accept;", relay)
 
 
 def render_fragment_table(table: str) -> str:
@@ -163,6 +180,6 @@ def _copy_rules(family: Family) -> Iterator[str]:
     yield "drop"
 
 
-def families_of(ports: Collection[HostPort]) -> list[Family]:
+def families_of(ports: Collection[HostPort], *, relays_ipv6: bool) -> list[Family]:
     """A table for IPv6 turns on conntrack for that family, so it exists only while a port needs it."""
-    return [IPV4, IPV6] if any(port.family is IPV6 for port in ports) else [IPV4]
+    return [IPV4, IPV6] if relays_ipv6 or any(port.family is IPV6 for port in ports) else [IPV4]

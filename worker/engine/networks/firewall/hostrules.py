@@ -7,6 +7,7 @@ write. So the expected listing of the chains is made in a separate namespace, on
 import asyncio
 import logging
 import re
+import socket
 import time
 from collections.abc import Callable, Sequence
 from ipaddress import ip_address
@@ -22,7 +23,7 @@ from worker.engine.networks.firewall.gaterules import HostPort
 from worker.engine.networks.firewall.report import FirewallReport
 from worker.engine.networks.firewall.rules import IPV4, IPV6, Element, Family
 from worker.engine.networks.firewall.watch import Change
-from worker.engine.networks.kernel import links6, sysctls
+from worker.engine.networks.kernel import conntrack, links6, sysctls
 from worker.engine.networks.kernel.forwarding import SWITCHES, Forwarding
 from worker.engine.networks.kernel.nft import Context, Nft, apply_here
 from worker.engine.networks.model import ISOLATED, OPTION_MODE6, NetworkRecord, PublishedPort
@@ -70,7 +71,7 @@ class HostRules:
         self._nft = Nft()
         self._pool = Pool("rules", 1)
         self._firewalls = Firewalls(foreignrules.own_chain_name(table), self._nft, self._pool)
-        self.gate = Gate(table, self._nft, self._pool, is_enabled=not bypass_firewall)
+        self.gate = Gate(table, self._nft, self._pool, self._firewalls.call_user_chains, is_enabled=not bypass_firewall)
         self.report = FirewallReport(self.gate, self._nft)
         self._families: tuple[Family, ...] = (IPV4,)
         """Families with a table. A new daemon finds a table for IPv6 by its records and notes: only a daemon with a
@@ -121,7 +122,7 @@ class HostRules:
 
     async def _sync_rules(self, outward: dict[Family, list[str]], without: Sequence[PublishedPort]) -> None:
         """Add and delete elements if the chains can stay, else replace all rules in one transaction."""
-        await self.gate.set_bridges(record.bridge for record in self._wanted()[0])
+        await self.gate.set_networks(self._wanted()[0])
         networks = self._wanted()[0]
         needed = _needed_families(networks)
         wanted: dict[Family, Written] = {}
@@ -172,6 +173,10 @@ class HostRules:
         await self._nft.run("\n".join(filter(None, (*texts, rules.publish(self.table, ports)))))
         self._families = tuple(wanted)
         self._ports = set(ports)
+        try:
+            await self._pool.run(_forget_untranslated, self._wanted()[0], ports)
+        except OSError as error:  # the rules are in place, and such flows end once their clients pause
+            log.warning("failed to delete the flows that began without NAT error=%s", error)
 
     async def _to_drop(self, *, look: bool = False) -> dict[Family, list[str]]:
         """What `_outward` has to be. Where another firewall decides on all packets, its users' rules count.
@@ -281,6 +286,16 @@ class HostRules:
             odd = set(map(_normalize_element, elements - wanted)) ^ set(map(_normalize_element, wanted - elements))
             differences |= {(f"{family.word} {name} {text}", "", "") for name, text in odd}
         return differences
+
+
+def _forget_untranslated(networks: Sequence[NetworkRecord], ports: Sequence[PublishedPort]) -> None:
+    """A flow that began while the tables were missing never gets NAT, and each retry renews it. Blocking."""
+    for family, number in ((IPV4, socket.AF_INET), (IPV6, socket.AF_INET6)):
+        udp = {port.host_port for port in ports if port.protocol == "udp" and rules.family_of(port) is family}
+        if udp:
+            conntrack.forget_udp(udp, number, untranslated=True)
+    bridges = [*rules.ipv4_bridge_rules(networks), *rules.ipv6_bridge_rules(networks)]
+    conntrack.forget_unmasqueraded([bridge.subnet for bridge in bridges if bridge.translated])
 
 
 def _host_ports(ports: Sequence[PublishedPort]) -> list[HostPort]:

@@ -13,7 +13,7 @@ from pathlib import Path
 from api.errors import Internal
 from base.libc import check, libc
 from base.programs import ProgramError, run_program
-from worker.engine.networks.firewall.foreignrules import Chain, ForeignChain, Step
+from worker.engine.networks.firewall.foreignrules import SOURCES, Chain, ForeignChain, Step
 
 _NAMES = {"ip": Path("/proc/thread-self/net/ip_tables_names"), "ip6": Path("/proc/thread-self/net/ip6_tables_names")}
 _PROGRAMS = {"ip": "iptables-legacy", "ip6": "ip6tables-legacy"}
@@ -24,6 +24,8 @@ _TIMEOUT_S = 10.0
 _LINK = re.compile(r'-(?P<side>[io]) "?(?P<link>[^" ]+)"? -j (?P<verdict>ACCEPT|RETURN)')
 _RULE = re.compile(r'(?P<side>[io])ifname "(?P<link>[^"]+)" (?P<verdict>accept|return)')
 _ENDS = {"-j ACCEPT": "accept", "-j DROP": "drop", "-j RETURN": "return"}
+_CONDITIONAL = re.compile(r"(?P<conditions>.+) (?P<end>-[jg] \S+)(?: --.*)?")
+_SOURCES = re.compile(r"(?<!! )(?:(?<!\S)-s |--match-set \S+ src\b)")
 
 
 def is_present(foreign_chain: ForeignChain) -> bool:
@@ -49,6 +51,8 @@ def _to_nft_syntax(rule: str) -> str:
         return f'{match["side"]}ifname "{match["link"]}" {match["verdict"].lower()}'
     if rule.startswith("-j REJECT"):
         return "reject"
+    if match := _CONDITIONAL.fullmatch(rule):
+        return f"{SOURCES if _SOURCES.search(match['conditions']) else '?'} {_to_nft_syntax(match['end'])}"
     verb, _, chain = rule.partition(" ")
     if rule in _ENDS or " " in chain:
         return _ENDS.get(rule, "?")
@@ -82,6 +86,11 @@ def perform(foreign_chain: ForeignChain, step: Step) -> None:
     _run_iptables(
         [f"{_PROGRAMS[foreign_chain.family]}-restore", "-w", "--noflush"], to_restore_input(foreign_chain, step)
     )
+
+
+def insert_jump(foreign_chain: ForeignChain, target: str) -> None:
+    """As the first rule. Blocking. Raises Internal."""
+    _run_iptables([_PROGRAMS[foreign_chain.family], "-w", "-I", foreign_chain.chain, "-j", target])
 
 
 def _run_iptables(command: list[str], text: str = "") -> str:

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Collection
 
 from api.errors import Internal
-from api.types.firewall import FilteredPort, NodeFirewall
-from worker.engine.networks.firewall import firewalld, forwardchains, inputchains, trial
+from api.types.firewall import PORT_RANGE, FilteredPort, NodeFirewall
+from worker.engine.networks.firewall import firewalld, forwardchains, hints, trial
 from worker.engine.networks.firewall.gate import Gate
 from worker.engine.networks.firewall.gaterules import HostPort
 from worker.engine.networks.kernel.nft import Nft
@@ -35,13 +35,19 @@ class FirewallReport:
                 links = await asyncio.to_thread(trial.find_filtered, gate.trial_table, ports, gate.outside)
             except OSError as error:
                 raise Internal(f"cannot try the firewall: {error}") from error
+        if not links:
+            return NodeFirewall(dropping_chains=dropping_chains)
         zones = {link: await firewalld.zone_of(link) for link in set(links.values())}
-        firewall = await asyncio.to_thread(inputchains.with_legacy_ufw, gate.firewall)
-        by_name = {f"{port.number}/{port.protocol}": zones[link] for port, link in links.items()}
+        command_to_open = (await hints.read(gate.firewall, self._nft)).command_to_open
+        by_port = {(str(port.number), port.protocol): zones[link] for port, link in links.items()}
         return NodeFirewall(
             filtered=[
-                FilteredPort(port=name, command=inputchains.command_to_open(firewall, name, zone))
-                for name, zone in by_name.items()
+                FilteredPort(
+                    port=f"{number}/{protocol}",
+                    command=command_to_open(number, protocol, zone),
+                    range_command=command_to_open(PORT_RANGE, protocol, zone),
+                )
+                for (number, protocol), zone in by_port.items()
             ],
             dropping_chains=dropping_chains,
         )

@@ -17,6 +17,8 @@ would otherwise never notice, and a busy one only after 15 minutes.
 When a network gets the subnet of an earlier network, the earlier flows are deleted. The new network's rules would let
 them pass as established flows.
 
+When the host's NAT rules return after a flush, the flows that began without them are deleted.
+
 Flows are deleted in every namespace that had the backend in its tables. A search reads the flows of all namespaces,
 which takes 10 ms with a large table. So the search is left out in namespaces without flows, which are most. Wire
 format: include/uapi/linux/netfilter/nfnetlink_conntrack.h.
@@ -193,6 +195,29 @@ def forget_udp(ports: Collection[int], family: int, *, untranslated: bool = Fals
         return b"" if untranslated and _status_of(entry) & _TRANSLATED else leads_to_port(entry, ports)
 
     return _delete_flows(select_flow, family)
+
+
+def tuple_if_unmasqueraded(entry: bytes, subnets: Collection[IPv4Network | IPv6Network]) -> bytes:
+    """The original tuple of a flow from one of the subnets without NAT and without a response; empty for any other
+    flow. Pure."""
+    if _status_of(entry) & (_SEEN_REPLY | _TRANSLATED):
+        return b""
+    original = parse_attributes(entry).get(_ORIGINAL, b"")
+    ends = parse_attributes(parse_attributes(original).get(_IP, b""))
+    source = ends.get(_V4_SOURCE) or ends.get(_V6_SOURCE)
+    return original if source and any(ip_address(source) in subnet for subnet in subnets) else b""
+
+
+def forget_unmasqueraded(subnets: Collection[str]) -> int:
+    """Delete the flows of `tuple_if_unmasqueraded`, in the calling thread's namespace. Blocking. Returns the number of
+    flows.
+
+    Raises OSError when the kernel has no connection tracking.
+    """
+    return sum(
+        _delete_flows(partial(tuple_if_unmasqueraded, subnets=list(map(ip_network, theirs))), family)
+        for family, theirs in _group_by_family(subnets)
+    )
 
 
 def forget_subnets(subnets: Collection[str]) -> int:

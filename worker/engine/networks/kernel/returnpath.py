@@ -14,10 +14,12 @@ from contextlib import suppress
 
 from worker.engine.networks.kernel.netlink import NESTED, encode_attribute
 from worker.engine.networks.kernel.rtnl import RouteSocket
+from worker.engine.networks.kernel.sysctls import NET, write_sysctl
 
 _NEW_QDISC, _NEW_FILTER, _DELETE_FILTER = 36, 44, 45
 _CREATE = 0x400
 _LOOPBACK = 1
+_STRICT, _LOOSE = 1, 2
 _CLSACT_HANDLE, _CLSACT, _EGRESS = 0xFFFF0000, 0xFFFFFFF1, 0xFFFFFFF3
 _ALL_PROTOCOLS = socket.htons(3)
 _KIND, _OPTIONS = 1, 2
@@ -36,6 +38,8 @@ def install(owner: str, marks: Mapping[int, int], gone: Collection[int] = ()) ->
         marks: by the interface's index.
         gone: the indexes of the interfaces that need no filter any more.
     """
+    if _LOOPBACK in marks:
+        _loosen_loopback_filter()
     with RouteSocket() as route:
         qdisc = _encode_header(_CLSACT_HANDLE, _CLSACT, 0) + encode_attribute(_KIND, b"clsact\0")
         # This fails if the qdisc `ingress` is in its place, which would accept the filters but not apply them.
@@ -46,6 +50,13 @@ def install(owner: str, marks: Mapping[int, int], gone: Collection[int] = ()) ->
         for index in gone:
             body = _encode_filter_header(owner, index)
             route.request(_DELETE_FILTER, 0, body, "remove a filter from lo", gone=errno.ENOENT)
+
+
+def _loosen_loopback_filter() -> None:
+    """Strict reverse path filtering would drop a container's packet on the loopback interface. The higher value of
+    `all` and the interface counts. The host's own packets keep their route, so that filter never sees them."""
+    if max(int((NET / f"ipv4/conf/{name}/rp_filter").read_text()) for name in ("all", "lo")) == _STRICT:
+        write_sysctl("ipv4/conf/lo/rp_filter", str(_LOOSE))
 
 
 def remove(owner: str) -> None:

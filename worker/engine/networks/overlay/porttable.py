@@ -38,7 +38,8 @@ class PortTable:
         wanted: Merged[Entrance, list[Target]],
         before_replacing: Callable[[], Awaitable[object]] | None = None,
     ) -> tuple[Publications, Publications]:
-        """Returns the changed ports as they were and as they are. Raises Internal, OSError."""
+        """Returns the changed ports as they were and as they are. After a replacement of the table the unchanged ports
+        count as new, because it may have been missing. Raises Internal, OSError."""
         changed = wanted.take_changed()
         before = {key: self._targets.pop(key) for key in changed if key in self._targets}
         after = {
@@ -55,8 +56,9 @@ class PortTable:
             self._slots, self._verified = loadbalancer.slots_for(self._targets.values()), None
             commands = self._whole(self._targets, self._slots)
             await self._run_in_namespace(namespace, lambda: apply_here(commands))
+            before, after = before if known else {}, self._targets
         self.written = True
-        return (before, after) if known else ({}, self._targets)
+        return before, after
 
     async def _adjust_elements(self, namespace: Path | None, before: Publications, after: Publications) -> bool:
         if encoded := nftelements.encode_transaction(self._name, *loadbalancer.diff_elements(before, after)):
