@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from cli.host import closingports
+from lab import hosts
 from lab.lab import HOST_BIN, running
 from tests.e2e.conftest import RUN
 from tests.integration.shoald import Api
@@ -128,7 +129,10 @@ def test_a_ban_in_docker_user_ends_open_flows(site):
 def test_flows_that_begin_during_a_reload_recover(site):
     inbound = [(site.address, port, "udp") for port in (CONTAINER, HOST_MODE, MESH_THERE)]
     inbound.append((ADDRESS6["m1"], CONTAINER6, "udp"))
-    outbound = [(site.lab.host("w1").address, MESH_THERE, "udp")]
+    # No published port has this number, because their flows are deleted anyway.
+    hosts.start_in(site.lab.name, site.lab.host("w1"), (*ECHO, "serve", "7020"), env={})
+    outbound = [(site.lab.host("w1").address, 7020, "udp")]
+    until(lambda: site.ask(outbound, container="four"))
     inside = ("nsenter", "--net", "-t", site.docker.ok("inspect", "-f", "{{.State.Pid}}", "four"))
     with holding(site, inbound) as ask_in, holding(site, outbound, "m1", inside) as ask_out:
         with paused_daemon(site):
