@@ -44,6 +44,14 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     """Its file has no port, route, health check or `monitor`."""
     dependencies: frozenset[str] = frozenset()
 
+    @property
+    def is_server(self) -> bool:
+        return not self.is_job and not self.is_scheduled
+
+    @property
+    def is_new_server(self) -> bool:
+        return self.is_new and self.is_server
+
 
 class Terms(msgspec.Struct, frozen=True, kw_only=True):
     """What a deployment is judged by. The leader derives the same terms from the revision."""
@@ -117,7 +125,12 @@ class ServiceState(msgspec.Struct, kw_only=True):
 class DeploymentState(msgspec.Struct, kw_only=True):
     terms: Terms
     began_at: float
-    deadline: float
+    rollout_deadline: float
+    """Each stage sets the deadline of the next one."""
+    workers_deadline: float = 0.0
+    addresses_deadline: float = 0.0
+    recheck_deadline: float = 0.0
+    """For all restorations together."""
     restorable: frozenset[str]
     """The services whose change or removal can still be undone."""
     stage: Stage = Stage.ROLLOUT

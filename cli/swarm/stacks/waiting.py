@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from api.rules.rollout.decide import UNSCHEDULABLE_S
+from api.rules.rollout.updates import UNSCHEDULABLE_S
 from api.types.progress import Phase, Progress
 from api.types.swarm import MONITOR_NS
 from base.clock import NS

@@ -9,8 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from api.rules.rollout.addresses import Certificate, judge_port, judge_url
-from api.rules.rollout.decide import begin, choose_returning, decide
+from api.rules.rollout.decide import begin, decide
 from api.rules.rollout.reasons import Code, Reason
+from api.rules.rollout.returning import choose_returning
 from api.rules.rollout.state import Ask, Complete, Fail, Observations, Question, Report, Seen, Service, Terms, Wait
 from api.types.progress import Phase, Progress
 from api.types.readiness import PortResponse, UrlResponse

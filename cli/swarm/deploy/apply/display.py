@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from api.rules.rollout.decide import WORKER_S
+from api.rules.rollout.crashes import WORKER_S
 from api.rules.rollout.state import DeploymentState, Stage
 from api.types.progress import Phase
 from cli import output

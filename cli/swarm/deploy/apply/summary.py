@@ -11,8 +11,8 @@ from api.client.client import Client
 from api.errors import ShoalError
 from api.rules.labels import httplabels, publishing
 from api.rules.labels.httplabels import HttpLabels
+from api.rules.rollout.addresscheck import CERTIFICATE_S
 from api.rules.rollout.addresses import describe_result
-from api.rules.rollout.decide import CERTIFICATE_S
 from api.types.firewall import NodeFirewall
 from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.mountsharing import has_writable_data

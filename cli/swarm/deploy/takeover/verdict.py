@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.client.target import Target
 from api.errors import ShoalError, Unavailable
+from api.rules.rollout import decide
 from api.rules.rollout.reasons import Line
 from api.rules.rollout.state import Fail, Stage, Terms, Verdict
 from api.types.stacks import Failure, Result, ResultBody
@@ -107,7 +108,7 @@ class _Verdict:
         )
         driver = Driver(self._client, rollout, terms, Prober(self._client, self._order.stack, revision.http_ports))
         monitor_s = max((terms.services[name].monitor_s for name in rollout.watches), default=0)
-        driver.state.deadline = driver.state.began_at + max(remaining_s, monitor_s + WATCH_MIN_S)
+        driver.state = decide.resume(terms, driver.state.began_at, max(remaining_s, monitor_s + WATCH_MIN_S))
         return driver
 
     def _run(self, driver: Driver, state: AbandonedDeployment) -> Verdict:

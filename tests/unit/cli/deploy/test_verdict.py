@@ -5,7 +5,7 @@ import io
 import pytest
 
 from api.rules.rollout.addresses import Address
-from api.rules.rollout.decide import choose_returning
+from api.rules.rollout.returning import choose_returning
 from cli.progress import Progress
 from cli.swarm.deploy.apply.terms import Evidence, Scope
 from cli.swarm.deploy.model import IMAGE_ID

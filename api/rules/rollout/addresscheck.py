@@ -1,0 +1,234 @@
+"""When a deployment tries its addresses, and when their responses decide it. Pure."""
+
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from api.rules.rollout import pagestatus
+from api.rules.rollout.addresses import Address, Certificate
+from api.rules.rollout.decision import Decision
+from api.rules.rollout.reasons import Code, Reason
+from api.rules.rollout.returning import choose_returning
+from api.rules.rollout.state import Fail, LiveButBroken, Question, ServiceState, Stage, Step, Succeed, Wait
+from api.types.progress import Phase
+from api.types.readiness import DATA_QUIET_S, RESPONSE_S
+
+READ_S: Final = 0.5
+"""Between two observations of a finished service, for its crashes."""
+PASSES: Final = 3
+"""In a row, for an address that worked. A single good response may come from an old task that is just leaving."""
+PASS_PAUSE_S: Final = 0.15
+RETRY_S: Final = 1.0
+DATA_POLL_S: Final = 5.0
+CERTIFICATE_S: Final = 15.0
+"""Most orders of a certificate take less."""
+OTHER_START_PERIOD_S: Final = 60.0
+"""A database often has a `start_period` of many minutes, which must not keep another service's broken version live."""
+
+
+def wait_beside_watch(decision: Decision, pause_s: float, watch_s: float) -> Wait:
+    """The addresses are tried from the moment when only the new version has traffic, so that visitors' errors end
+    early. A slow response of a working site must not prolong the watch, so none is tried just before its end."""
+    state, then = decision.state, decision.now + pause_s
+    is_live = decision.seen.is_all_sent and all(service.is_live for service in state.services.values())
+    live_at = None
+    if is_live and decision.terms.judges_early:
+        live_at = max(
+            [state.live_at or decision.now, *(_find_end_of_old_traffic(decision, name) for name in state.services)]
+        )
+    if live_at != state.live_at:
+        state.live_at = live_at
+        state.begin_tries()
+    is_due = live_at is not None and then >= max(live_at, state.next_try_at, state.silent_until)
+    is_needed = bool(state.broken) or (watch_s > RESPONSE_S and state.pending != {})
+    return Wait(
+        pause_s=pause_s,
+        reads_all=decision.counts_crashes() and then - state.read_at >= READ_S,
+        tries_addresses=decision.terms.tries_addresses and is_due and is_needed,
+    )
+
+
+def _find_end_of_old_traffic(decision: Decision, name: str) -> float:
+    service, facts = decision.state.services[name], decision.facts[name]
+    if not service.running or facts.is_new:
+        return 0.0
+    if facts.has_canary:  # its old tasks keep their traffic
+        return float("inf")
+    return service.since + facts.monitor_s if facts.starts_first else 0.0
+
+
+def _record_addresses(decision: Decision, tried: Sequence[Address]) -> None:
+    state, pending = decision.state, {}
+    if state.pending is None:
+        failing = [address for address in tried if not address.works and not address.is_off_on_purpose]
+        state.still_broken = [address for address in failing if address.name in decision.terms.broken_before]
+    for address in tried:
+        if (state.pending is not None and address.name not in state.pending) or not _is_judged(decision, address):
+            continue
+        name, is_compared = address.name, _is_compared(decision, address)
+        has_passed = address.works if is_compared else not address.has_server_error
+        state.passes[name] = state.passes.get(name, 0) + 1 if has_passed else 0
+        state.failures[name] = state.failures.get(name, 0) + (not has_passed)
+        if state.passes[name] < (PASSES if is_compared else 1):
+            pending[name] = address
+    state.pending, state.next_try_at = pending, decision.now + RETRY_S
+
+
+def _is_compared(decision: Decision, address: Address) -> bool:
+    return address.name in decision.terms.worked
+
+
+def _is_judged(decision: Decision, address: Address) -> bool:
+    terms = decision.terms
+    if address.is_off_on_purpose:
+        return False
+    if address.certificate is not Certificate.PRESENT and address.name not in terms.worked.keys() - terms.renamed:
+        # A new name cannot respond before it has a certificate, and gets none before it resolves.
+        is_expected = decision.now < (decision.state.live_at or 0.0) + CERTIFICATE_S
+        if address.certificate is Certificate.REFUSED or not is_expected:
+            return False
+    is_checked = not terms.checked.isdisjoint((address.service, address.redirected_by))
+    is_required = (is_checked or address.name in terms.unrepaired) and decision.state.stage is not Stage.RECHECK
+    return _is_compared(decision, address) or is_required
+
+
+def find_broken_addresses(decision: Decision) -> Fail | None:
+    """Fails once an address that worked has had its time."""
+    _watch_writers(decision)
+    if decision.seen.addresses is None or decision.state.live_at is None:
+        return None
+    _record_addresses(decision, decision.seen.addresses)
+    broken = [address for address in decision.state.broken if _is_compared(decision, address)]
+    returning = choose_returning(decision.terms, decision.state.restorable, list_owners(decision, broken))
+    overdue = next((address for address in broken if _check_overdue(decision, address, returning)), None)
+    if overdue is None or (decision.state.stage is Stage.RECHECK and not returning):
+        return None
+    seconds = f"{decision.now - find_start(decision, overdue):.0f}"
+    reasons = [
+        Reason(
+            Code.RENAMED_BROKEN if address.name in decision.terms.renamed else Code.ADDRESS_BROKEN,
+            {"address": address.name, "seconds": seconds, "state": address.state, "service": address.service},
+        )
+        for address in broken
+    ]
+    migrating, spared = decision.list_migrating(), []
+    for name in sorted(decision.state.restorable & decision.facts.keys()):
+        has_earlier_data = decision.facts[name].has_data and not decision.facts[name].is_new
+        if has_earlier_data and (
+            name in migrating or _may_be_starting(decision, name, overdue) or decision.is_changing_data(name)
+        ):
+            spared.append(name)
+    if decision.state.stage is Stage.RECHECK and returning.issubset(spared):
+        return None
+    return decision.fail(reasons, returning, spared=spared, broken=broken)
+
+
+def list_owners(decision: Decision, broken: Sequence[Address]) -> set[str]:
+    earlier = {decision.terms.worked[address.name] for address in broken if not address.redirected_by}
+    return earlier | {address.service for address in broken}
+
+
+def find_start(decision: Decision, address: Address) -> float:
+    return decision.state.since.get(address.name, decision.state.live_at or 0.0)
+
+
+def is_out_of_time(decision: Decision) -> bool:
+    state = decision.state
+    if state.stage is Stage.RECHECK:
+        return decision.now > state.recheck_deadline
+    return state.stage is Stage.ADDRESSES and decision.now > state.addresses_deadline
+
+
+def _check_overdue(decision: Decision, address: Address, returning: Collection[str] = ()) -> bool:
+    """Returns whether nothing excuses the errors of a broken address any more. If only writes do, the requests pause.
+    One bad response proves nothing."""
+    state = decision.state
+    if state.failures[address.name] < pagestatus.TRIES:
+        return False
+    if is_out_of_time(decision):
+        return True
+    begins_at = find_start(decision, address)
+    for name, service in state.services.items():
+        if decision.facts[name].is_suspect and service.started_at is not None:
+            limit_s = float("inf") if name == address.service else OTHER_START_PERIOD_S
+            begins_at = max(begins_at, service.started_at + min(decision.facts[name].start_period_s, limit_s))
+    if decision.now < begins_at + pagestatus.tolerance_s(address.status):
+        return False
+    if any(_may_be_starting(decision, name, address) for name in decision.facts):
+        return False
+    # Another service's writes do not explain the address. They delay only a restoration of nothing else.
+    writers = [address.service] if decision.is_changing_data(address.service) else []
+    if not writers and returning and all(map(decision.is_changing_data, returning)):
+        writers = list(returning)
+    if writers and address.is_program_error:
+        # A program that responds may write a session for each request, also for those of this check.
+        state.writers, state.silent_until = frozenset(writers), decision.now + DATA_QUIET_S + DATA_POLL_S
+        state.next_try_at = decision.now + DATA_POLL_S
+    return not writers
+
+
+def _watch_writers(decision: Decision) -> None:
+    state = decision.state
+    if not state.writers or decision.now < state.next_try_at:
+        return
+    stopped = [name for name in state.writers if not decision.is_changing_data(name)]
+    for name in stopped:
+        state.services.setdefault(name, ServiceState(sent_at=decision.now, since=decision.now)).is_quiet = True
+    if stopped or decision.now >= state.silent_until or is_out_of_time(decision):
+        state.writers, state.silent_until = frozenset(), 0.0
+    else:
+        state.next_try_at = decision.now + DATA_POLL_S
+
+
+def _may_be_starting(decision: Decision, name: str, address: Address) -> bool:
+    """Without a health check a task runs from its first moment, but its program may migrate for minutes. A worker
+    never opens a port, so only a service that is expected to listen counts."""
+    facts, seen = decision.facts[name], decision.seen.services.get(name)
+    has_failed = name in decision.list_in_phase(Phase.FAILED) or (
+        name in decision.state.services and decision.has_crashed(name)
+    )
+    # A version that has failed is not waited for, unless it may be recovering or migrating its data.
+    is_given_up = has_failed and name in decision.state.restorable and (facts.is_new or not facts.has_data)
+    if not facts.is_suspect or is_given_up:
+        return False
+    if name == address.service:
+        is_server = not address.is_program_error
+    elif facts.is_new and not address.is_program_error:
+        # A first deployment has no earlier state to compare with, and all its workers are new.
+        owner = decision.facts.get(address.service)
+        is_server = _is_compared(decision, address) or (owner is not None and name in owner.dependencies)
+    else:
+        is_server = seen is not None and seen.has_listened
+    return is_server and not decision.ask(Question.LISTENS, name)
+
+
+def wait_for_addresses(decision: Decision) -> Wait:
+    state = decision.state
+    pause_s = RETRY_S if state.broken or state.writers else PASS_PAUSE_S if state.pending else 0.0
+    reads_all = state.stage is Stage.ADDRESSES and decision.now + pause_s - state.read_at >= READ_S
+    return Wait(pause_s=pause_s, reads_all=reads_all and decision.counts_crashes(), tries_addresses=not state.writers)
+
+
+def conclude(decision: Decision) -> Step:
+    pending, broken = decision.state.pending, decision.state.broken
+    if pending is None and not decision.terms.tries_addresses:
+        pending = {}
+    if pending is None or len(broken) < len(pending) or any(_is_compared(decision, address) for address in broken):
+        return wait_for_addresses(decision)
+    # Only a response of this moment shows that an address is still broken.
+    if broken and (decision.seen.addresses is None or not all(_check_overdue(decision, address) for address in broken)):
+        return wait_for_addresses(decision)
+    if decision.counts_crashes() and not decision.seen.has_read_all:
+        return Wait(reads_all=True, tries_addresses=bool(broken))
+    reasons = [
+        Reason(Code.GIVES_ERROR, {"address": address.name, "state": address.state, "service": address.service})
+        for address in broken
+    ]
+    for name, seen in decision.seen.services.items():
+        if decision.facts[name].is_replaced and len(seen.progress.excused) >= max(decision.facts[name].replicas, 1):
+            reasons.append(Reason(Code.NEVER_RAN, {"service": name}, next(iter(seen.progress.excused.values()))))
+    if reasons:
+        return LiveButBroken(reasons, broken)
+    unjudged = [address for address in decision.state.still_broken if address.name not in decision.state.passes]
+    return Succeed(
+        [address for address in unjudged if address.has_server_error and address.certificate is Certificate.PRESENT]
+    )

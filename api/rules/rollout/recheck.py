@@ -1,0 +1,66 @@
+"""What follows a restoration. Pure."""
+
+from collections.abc import Sequence
+
+from api.rules.rollout import pagestatus
+from api.rules.rollout.addresscheck import (
+    find_broken_addresses,
+    find_start,
+    is_out_of_time,
+    list_owners,
+    wait_for_addresses,
+)
+from api.rules.rollout.addresses import Address
+from api.rules.rollout.decision import Decision
+from api.rules.rollout.reasons import Code
+from api.rules.rollout.returning import choose_returning, why_staying
+from api.rules.rollout.state import Report, Stage, Step, Wait
+
+
+def check_after_restoration(decision: Decision) -> Step:
+    """Whatever has failed, the addresses that worked are tried again. If one stays broken, more services return."""
+    state, seen, terms = decision.state, decision.seen, decision.terms
+    if state.stage is Stage.RESTORATION:
+        restorable = seen.restorable - state.returning
+        # The return of a worker repairs no address, so the time for errors runs on.
+        may_repair = not all(_is_worker(decision, name) for name in state.restorable - restorable)
+        state.since = (
+            {} if may_repair else {address.name: find_start(decision, address) for address in decision.state.broken}
+        )
+        state.stage, state.restorable, state.live_at = Stage.RECHECK, restorable, decision.now
+        state.begin_tries()
+        state.writers, state.silent_until = frozenset(), 0.0
+        # An earlier version without a health check may still be starting.
+        state.reports_at = decision.now + (pagestatus.ERROR_S if seen.has_restored else 0)
+        state.recheck_deadline = max(state.recheck_deadline, state.reports_at)
+        return Wait(tries_addresses=True) if terms.worked or terms.broken_before else _report(decision, [])
+    if failure := find_broken_addresses(decision):
+        return failure
+    broken = decision.state.broken
+    if state.pending == {}:
+        return _report(decision, [])
+    can_restore = choose_returning(terms, state.restorable, list_owners(decision, broken))
+    is_settled = is_out_of_time(decision) or (not can_restore and decision.now >= state.reports_at)
+    if (
+        is_settled
+        and seen.addresses is not None
+        and any(state.failures[address.name] >= pagestatus.TRIES for address in broken)
+    ):
+        return _report(decision, broken)
+    return wait_for_addresses(decision)
+
+
+def _is_worker(decision: Decision, name: str) -> bool:
+    seen = decision.seen.services.get(name)
+    return seen is not None and decision.facts[name].may_be_worker and not seen.has_listened
+
+
+def _report(decision: Decision, broken: Sequence[Address]) -> Report:
+    if not broken:
+        return Report(still_broken=decision.state.still_broken)
+    staying = {}
+    for name in sorted(decision.state.restorable & decision.facts.keys()):
+        facts = decision.facts[name]
+        if not facts.is_new and not facts.is_job:
+            staying[name] = why_staying(facts, is_owner=name in list_owners(decision, broken)) or Code.CHANGES_DATA
+    return Report(broken=broken, staying=staying)
