@@ -62,6 +62,8 @@ class Progress(Api, kw_only=True):
     """The tasks of this version that have a container, and do not run yet."""
     crashed: dict[str, TaskView] = {}
     """The tasks of this version that are among `ServiceReport.crashed_tasks`, named as in `fresh`."""
+    old_tasks: int = 0
+    """As in `ServiceReport`."""
     excused: dict[int, str] = {}
     """The slots that need not run, each with the reason."""
     missing: str = ""

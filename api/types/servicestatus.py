@@ -135,6 +135,8 @@ class ServiceReport(Api, kw_only=True):
     """The IDs of the tasks whose program has failed, unless their node was lost or an update is judging that."""
     stopped_at: str = ""
     """Empty unless `shoal stop` has stopped it."""
+    old_tasks: int = 0
+    """How many tasks still run on ready nodes, although they are being stopped or replaced."""
 
 
 class PlannedChange(Api, kw_only=True):

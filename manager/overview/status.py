@@ -90,7 +90,18 @@ def _build_service_report(view: View, stored: Service, now: int) -> ServiceRepor
         waits={task.id: cause for task in tasks if (cause := cause_of_task(task)) is not None},
         crashed_tasks=[task.id for task in tasks if _has_crashed(service, task)],
         stopped_at=time_text(service.stopped_at),
+        old_tasks=sum(_is_old_and_running(view, service, task) for task in tasks),
     )
+
+
+def _is_old_and_running(view: View, service: Service, task: Task) -> bool:
+    if task.status.state is not TaskState.RUNNING:
+        return False
+    # The tasks beside a canary keep their version until its promotion.
+    if task.wanted and (canary.has_template(task, service) or canary.promoted_spec(service) is not None):
+        return False
+    node = view.get(Node, task.node_id)
+    return node is not None and node.status.state is NodeState.READY
 
 
 def _has_crashed(service: Service, task: Task) -> bool:

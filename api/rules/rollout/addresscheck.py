@@ -3,12 +3,12 @@
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from api.rules.rollout import pagestatus
+from api.rules.rollout import oldtasks, pagestatus
 from api.rules.rollout.addresses import Address, Certificate
 from api.rules.rollout.decision import Decision
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.returning import choose_returning
-from api.rules.rollout.state import Fail, LiveButBroken, Question, ServiceState, Stage, Step, Succeed, Wait
+from api.rules.rollout.state import Complete, Fail, LiveButBroken, Question, ServiceState, Stage, Step, Succeed, Wait
 from api.types.progress import Phase
 from api.types.readiness import DATA_QUIET_S, RESPONSE_S
 
@@ -45,6 +45,19 @@ def wait_beside_watch(decision: Decision, pause_s: float, watch_s: float) -> Wai
         reads_all=decision.counts_crashes() and then - state.read_at >= READ_S,
         tries_addresses=decision.terms.tries_addresses and is_due and is_needed,
     )
+
+
+def wait_for_old_tasks(decision: Decision) -> Wait | Complete:
+    """Errors count meanwhile, but only the tries that follow can let an address pass."""
+    state, now = decision.state, decision.now
+    if oldtasks.list_awaited(state, decision.seen.services, now):
+        return wait_beside_watch(decision, READ_S, state.old_tasks_deadline - now)
+    # An address that has worked so far gets its whole time for a later error.
+    state.since = {name: now for name in state.passes if name not in (state.pending or ())}
+    state.live_at = now if state.live_at is None else min(state.live_at, now)
+    state.stage, state.addresses_deadline = Stage.ADDRESSES, now + decision.terms.timeout_s
+    state.begin_tries()
+    return Complete()
 
 
 def _find_end_of_old_traffic(decision: Decision, name: str) -> float:

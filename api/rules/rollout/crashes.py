@@ -2,11 +2,12 @@
 
 from typing import Final
 
-from api.rules.rollout.addresscheck import READ_S, wait_beside_watch
+from api.rules.rollout import oldtasks
+from api.rules.rollout.addresscheck import READ_S, wait_beside_watch, wait_for_old_tasks
 from api.rules.rollout.decision import Decision
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.returning import why_staying
-from api.rules.rollout.state import Complete, Fail, Question, Stage, Step
+from api.rules.rollout.state import Fail, Question, Stage, Step
 from api.types.progress import Phase
 
 FIRST_START_S: Final = 60.0
@@ -83,9 +84,6 @@ def watch_workers(decision: Decision) -> Step:
             remaining_s = max(remaining_s, since + WORKER_S - decision.now)
     if remaining_s > 0 and decision.now <= state.workers_deadline:
         return wait_beside_watch(decision, min(READ_S, remaining_s), remaining_s)
-    # An address that has worked with the new version gets its whole time for a later error.
-    state.since = {name: decision.now for name in state.passes if name not in (state.pending or ())}
-    state.live_at = decision.now if state.live_at is None else min(state.live_at, decision.now)
-    state.stage, state.addresses_deadline = Stage.ADDRESSES, decision.now + decision.terms.timeout_s
-    state.begin_tries()
-    return Complete()
+    state.stage = Stage.OLD_TASKS
+    oldtasks.begin_wait(state, decision.now)
+    return wait_for_old_tasks(decision)

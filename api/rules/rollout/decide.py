@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from api.rules.rollout.addresscheck import conclude, find_broken_addresses
+from api.rules.rollout.addresscheck import conclude, find_broken_addresses, wait_for_old_tasks
 from api.rules.rollout.crashes import FIRST_START_S, find_crashes, watch_workers
 from api.rules.rollout.decision import Decision, Unanswered
 from api.rules.rollout.recheck import check_after_restoration
@@ -58,7 +58,9 @@ def _choose_step(decision: Decision) -> Step:
         return failure
     if state.stage is Stage.ROLLOUT:
         return continue_rollout(decision)
-    return watch_workers(decision) if state.stage is Stage.WORKERS else conclude(decision)
+    if state.stage is Stage.WORKERS:
+        return watch_workers(decision)
+    return wait_for_old_tasks(decision) if state.stage is Stage.OLD_TASKS else conclude(decision)
 
 
 def is_patient(state: DeploymentState, services: Mapping[str, Seen], name: str, now: float) -> bool:

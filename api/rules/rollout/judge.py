@@ -42,6 +42,7 @@ def judge(change: ProgressRequest, report: ServiceReport, all_tasks: Sequence[Ta
         progress,
         starting=[task for task in starting if has_template(task, change.template)],
         crashed=rollout.list_crashed(),
+        old_tasks=report.old_tasks,
         excused=excused,
         missing=excuses.describe_missing(report, excused),
         extra_watch_s=report.rollout.extra_watch_s if report.rollout is not None else 0,

@@ -2,8 +2,9 @@
 
 from collections.abc import Sequence
 
-from api.rules.rollout import pagestatus
+from api.rules.rollout import oldtasks, pagestatus
 from api.rules.rollout.addresscheck import (
+    RETRY_S,
     find_broken_addresses,
     find_start,
     is_out_of_time,
@@ -29,6 +30,7 @@ def check_after_restoration(decision: Decision) -> Step:
         )
         state.stage, state.restorable, state.live_at = Stage.RECHECK, restorable, decision.now
         state.begin_tries()
+        oldtasks.begin_wait(state, decision.now)
         state.writers, state.silent_until = frozenset(), 0.0
         # An earlier version without a health check may still be starting.
         state.reports_at = decision.now + (pagestatus.ERROR_S if seen.has_restored else 0)
@@ -37,6 +39,10 @@ def check_after_restoration(decision: Decision) -> Step:
     if failure := find_broken_addresses(decision):
         return failure
     broken = decision.state.broken
+    if not broken and oldtasks.list_awaited(state, seen.services, decision.now):
+        state.live_at, state.since = decision.now, {}
+        state.begin_tries()
+        return Wait(pause_s=RETRY_S, tries_addresses=True)
     if state.pending == {}:
         return _report(decision, [])
     can_restore = choose_returning(terms, state.restorable, list_owners(decision, broken))

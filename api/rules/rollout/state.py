@@ -28,6 +28,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     """It gets other tasks or routes, so its change can break an address."""
     is_job: bool = False
     is_scheduled: bool = False
+    has_route: bool = False
     has_data: bool = False
     may_upgrade_files: bool = False
     """It has data and another image. The old version of a database may damage what the new one has written."""
@@ -83,6 +84,7 @@ class Stage(enum.Enum):
     ROLLOUT = enum.auto()
     WORKERS = enum.auto()
     """The managers have completed all updates, and only a crash can show that a worker is broken."""
+    OLD_TASKS = enum.auto()
     ADDRESSES = enum.auto()
     RESTORATION = enum.auto()
     RECHECK = enum.auto()
@@ -128,6 +130,7 @@ class DeploymentState(msgspec.Struct, kw_only=True):
     rollout_deadline: float
     """Each stage sets the deadline of the next one."""
     workers_deadline: float = 0.0
+    old_tasks_deadline: float = 0.0
     addresses_deadline: float = 0.0
     recheck_deadline: float = 0.0
     """For all restorations together."""

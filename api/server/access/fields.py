@@ -226,7 +226,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "servicestatus.ScheduleReport": Fields("Times Zone Overlap NextRun LastRun Queued LastSkipped Note"),
     "servicestatus.ServiceReport": Fields(
         "ID Name Mode RunningTasks DesiredTasks Rollout Canary Schedule Scaling Volumes Waiting Leaving "
-        "CompletedTasks Problems Http HasServed AwaitedNodes Listens Waits CrashedTasks StoppedAt"
+        "CompletedTasks Problems Http HasServed AwaitedNodes Listens Waits CrashedTasks StoppedAt OldTasks"
     ),
     "servicestatus.VolumesReport": Fields("Policy Homes MinServing ServingNodes"),
     "servicestatus.WaitReport": Fields(

@@ -350,7 +350,8 @@ class Containers:
             await self._shut_down(container, grace_s)
 
     async def _shut_down(self, container, timeout_s):
-        await asyncio.sleep(min(STOP_S.get(container.role, 0.2), timeout_s))
+        ignores_signal = container.env.get("FAILS") == behaviors.IGNORES_SIGTERM
+        await asyncio.sleep(timeout_s if ignores_signal else min(STOP_S.get(container.role, 0.2), timeout_s))
         if container.running:
             self._write_row(container)
             if container.is_ready:

@@ -48,6 +48,23 @@ async def a_front_end_that_fails_first_does_not_hide_its_broken_backend(user):
 
 
 @case
+async def a_connection_to_the_old_backend_does_not_hide_a_broken_one(user):
+    world, web = user.world, replace(WEB, calls="api", depends_on=("api",))
+    api = replace(API, fails=behaviors.IGNORES_SIGTERM)
+
+    def call_the_oldest_backend(container, status):
+        oldest = min(world.containers(API.full_name), key=lambda found: found.started_ns)
+        return 500 if container.service == web.full_name and oldest.env["SETTING"] == "3" else status
+
+    await start_with(user, web, api)
+    world.glitch = call_the_oldest_backend
+    assert "waiting for the old tasks of shop_api to exit" in await deploy(user, web, replace(api, setting=2))
+    assert len(world.containers(API.full_name)) == 1
+    output = await deploy(user, web, replace(api, setting=3), status=1)
+    assert output.endswith(f"shop_api: rolled back{WORKS}"), output
+
+
+@case
 async def one_bad_response_of_the_old_version_ends_no_check(user):
     for status in (500, 503, visitors.HANGS):
         await start_with(user, replace(WEB, order="stop-first"))

@@ -55,6 +55,7 @@ class Program:
     crashes_at: float = inf
     listens_at: float = 0
     writes_until: float = 0
+    old_task_exits_at: float = 0
     lacks_node: bool = False
     node_is_down: bool = False
     is_awaited: bool = True
@@ -71,6 +72,7 @@ class Program:
             progress = Progress(phase=Phase.WORKING, text="", starting=[task_of(Listens=False)])
         elif now >= self.crashes_at:
             progress = replace(progress, crashed={"t": task_of(State="failed")})
+        progress = replace(progress, old_tasks=int(now < self.old_task_exits_at))
         has_listened = not self.facts.may_be_worker and not self.facts.is_new
         return Seen(progress=progress, is_awaited=self.is_awaited, has_listened=has_listened)
 
@@ -148,6 +150,10 @@ def until(end_s, status):
     return lambda now: status if now < end_s else 200
 
 
+def after(start_s, status):
+    return lambda now: status if now >= start_s else 200
+
+
 WEB = {"web": Program()}
 SUCCEEDS, WORKS = [("Succeed",)], ("works",)
 BROKEN = Code.ADDRESS_BROKEN
@@ -204,6 +210,36 @@ ROWS = {
     "a name that had a certificate may not lose it": Row(
         WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (60, 63), 0, "web", Certificate.REFUSED
     ),
+    # Old tasks.
+    "a connection to the old backend hides no error": Row(
+        {"api": Program(old_task_exits_at=15)},
+        WORKED,
+        [("Fail", BROKEN, "api"), WORKS],
+        (35, 38),
+        after(15, 404),
+        "api",
+    ),
+    "nor does it after another service has failed": Row(
+        {"web": Program(fails_at=3), "api": Program(old_task_exits_at=15)},
+        WORKED,
+        [("Fail", Code.SERVICE_FAILED), ("Fail", BROKEN, "api"), WORKS],
+        (34, 38),
+        after(15, 404),
+        "api",
+    ),
+    "errors count while the old backend stops": Row(
+        {"api": Program(old_task_exits_at=50)}, WORKED, [("Fail", BROKEN, "api"), WORKS], (20, 23), 404, "api"
+    ),
+    "a front end may take a moment to connect to the new backend": Row(
+        {"api": Program(old_task_exits_at=40)}, WORKED, SUCCEEDS, (50, 52), lambda now: 404 if 40 <= now < 50 else 200
+    ),
+    "an old backend is awaited for a minute at most": Row(
+        {"api": Program(old_task_exits_at=inf)}, WORKED, SUCCEEDS, (65, 67)
+    ),
+    "the old task of a route is not awaited": Row(
+        {"web": Program(replace(UPDATED, has_route=True), old_task_exits_at=inf)}, WORKED, SUCCEEDS
+    ),
+    "nor is that of a worker": Row({"mail": Program(WORKER, old_task_exits_at=inf)}, WORKED, SUCCEEDS, (15, 16)),
     # Every failure takes one exit.
     "a failed update leaves a working site alone": Row(
         {"web": Program(fails_at=3), "api": Program()},

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from api.rules.rollout import oldtasks
 from api.rules.rollout.crashes import WORKER_S
 from api.rules.rollout.state import DeploymentState, Stage
 from api.types.progress import Phase
@@ -35,6 +36,8 @@ class Display:
             for name in self._rollout.seen:
                 self._show_service(state, name, now)
             self._progress.show(self._describe_watch(state))
+        if names := oldtasks.list_awaited(state, self._rollout.seen, now):
+            self._progress.show(f"waiting for the old tasks of {', '.join(names)} to exit", "old tasks")
         self._progress.show(self._describe_addresses(state, now), "addresses")
 
     def _show_service(self, state: DeploymentState, name: str, now: float) -> None:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client, Unreachable
 from api.errors import Cancelled, NotFound, ShoalError
-from api.rules.rollout import decide
+from api.rules.rollout import decide, oldtasks
 from api.rules.rollout.addresses import Address
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.state import Ask, Complete, Observations, Question, Stage, Succeed, Terms, Verdict, Wait
@@ -92,6 +92,7 @@ class Driver:
             facts = state.terms.services
             names = [name for name in rollout.watches if is_read_back or name in names or facts[name].counts_crashes]
         now = time.monotonic()
+        names += [name for name in oldtasks.list_awaited(state, rollout.seen, now) if name not in names]
         rollout.observe(names, lambda name: decide.is_patient(state, rollout.seen, name, now), with_specs=is_read_back)
         return Observations(has_read_all=step.reads_all, addresses=addresses)
 

@@ -165,6 +165,7 @@ class Scope:
             is_suspect=self._is_suspect(spec),
             is_job=is_migration(spec),
             is_scheduled=SCHEDULE in spec.labels,
+            has_route=bool(httplabels.routes(spec.labels)),
             has_data=has_writable_data(mounts_of(spec)),
             may_upgrade_files=_may_upgrade_files(spec, self._earlier),
             failure_action="rollback" if spec.mode.is_job else config.failure_action or "pause",
