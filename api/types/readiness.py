@@ -16,6 +16,8 @@ RESPONSE_S: Final = 5.0
 """How long a deployment waits for the response of a page."""
 NO_RESPONSE: Final = 0
 """In place of a status: the connection has stayed silent for `RESPONSE_S`."""
+NO_SERVER_ERROR: Final = 499
+"""In place of a status of which only that is known."""
 USER_AGENT: Final = "shoal-deploy"
 DATA_QUIET_S: Final = 60
 """Data counts as changing for this long after a write, because a migration may compute between two writes."""
@@ -80,6 +82,8 @@ class ComparedPage(Record, frozen=True, kw_only=True):
     old: PageRequest
     is_protected: bool = False
     """Its route has `basic-auth`, `allow` or `forward-auth`."""
+    old_status: int = 0
+    """For `stop-first`: what the old version gave before the deployment. 0: it has to be asked."""
 
 
 class ResponseCheck(Record, frozen=True, kw_only=True):
@@ -88,10 +92,10 @@ class ResponseCheck(Record, frozen=True, kw_only=True):
     address: str
     """Of the task, on the ingress network."""
     old_address: str
-    """Of a task that serves."""
+    """Of a task that serves. Without one it is `address`, so a node that lacks `old_status` finds no difference."""
     pages: list[ComparedPage]
-    limit_s: int = LISTEN_WAIT_S
-    """Only a node of release 0.9.0 reads it: after a 503 or silence for this long, it gives the task traffic."""
+    is_alone: bool = False
+    """No other task serves, so requests wait while this one is held."""
     grace_s: int = 0
     """Its errors count only this long after the first one."""
     awaited_service: str = ""

@@ -35,11 +35,17 @@ def is_exempt(service: Service) -> bool:
     return bool(service.unchecked_digest) and service.unchecked_digest == versions.digest_of(service.spec.task_template)
 
 
+def find_deployment(view: View, service: Service, now: int) -> StackRevision | None:
+    """Returns the revision of the running command that changes the service."""
+    lock = _find_lock(view, service, now)
+    revision = _find_revision(view, lock, 0) if lock is not None else None
+    return revision if revision is not None and service.spec.name in revision.planned else None
+
+
 def choose_grace_s(view: View, service: Service, now: int) -> int:
     """Returns `ResponseCheck.grace_s`. After `shoal env set`, a person may still have to give the database the new
     password, so the errors count only after the time for which an update watches a task."""
-    lock = _find_lock(view, service, now)
-    revision = _find_revision(view, lock, 0) if lock is not None else None
+    revision = find_deployment(view, service, now)
     if revision is None or not revision.origin.changed_values:
         return 0
     # An image can have a health check too, so the longest watch is assumed.

@@ -4,25 +4,26 @@ No setting says what a working page looks like, but the tasks that serve show it
 the new task (`Task.response_check`), and its node sends them to both versions (`worker.exec.responses`). The
 orchestrator tells the node what only the managers know: that the check has become pointless, or that the errors may
 come from another service's update.
+
+With `stop-first` the old task is gone by then, so the check has the responses from before the deployment.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
 from api.rules.labels import httplabels
-from api.rules.labels.httplabels import HttpLabels
 from api.types.httpproxy import HttpBackend
 from api.types.labels import PORT_CHECK, STACK_LABEL
 from api.types.objects import Service, Task, TaskState
-from api.types.readiness import ComparedPage, PageRequest, PortCheck, ResponseCheck
+from api.types.readiness import PortCheck, ResponseCheck
 from api.types.stacks import TIMEOUT_S
 from base.clock import NS
-from manager.httpproxy.routes import config_of, routed_services
 from manager.spec import updatestatus
 from manager.startup import exemptions, versions
 from manager.startup.order import waits_for
+from manager.startup.pages import find_address, list_pages, with_old_status
 from manager.startup.serving import is_serving
 from manager.store.view import View
 from manager.updates import canary
@@ -40,33 +41,23 @@ def choose_response_check(view: View, service: Service, task: Task, now: int) ->
         return None
     if not canary.has_template(task, service) or not _is_on_trial(service, task, tasks):
         return None
-    # With `stop-first`, the slot's own old task may stop before it has responded.
-    examples = [other for other in tasks if is_serving(other) and not (task.stop_first and _share_slot(task, other))]
-    old = max(examples, key=lambda other: (other.spec_version, other.node_id == task.node_id, other.id), default=None)
+    examples = _list_examples(task, tasks)
+    earlier = examples or [other for other in tasks if other.status.ran_at]
+    old = max(earlier, key=lambda other: (other.spec_version, other.node_id == task.node_id, other.id), default=None)
     if old is None:
         return None
-    address, old_address = _find_address(task, ingress.id), _find_address(old, ingress.id)
-    pages = list(_list_pages(view, service, task, old))
-    if not pages or not address or not old_address:
-        return None
-    return ResponseCheck(
-        address=address,
-        old_address=old_address,
+    pages = list(list_pages(view, service, task, old))
+    if task.stop_first and (revision := exemptions.find_deployment(view, service, now)) is not None:
+        pages = [with_old_status(page, service, revision) for page in pages]
+    check = ResponseCheck(
+        address=find_address(task, ingress.id),
+        old_address=find_address(old if examples else task, ingress.id),
         pages=pages,
         grace_s=exemptions.choose_grace_s(view, service, now),
     )
-
-
-def choose_direct_request(view: View, service: Service, route: HttpLabels, host: str) -> tuple[str, PageRequest] | None:
-    """For the check after a rollout. Returns None unless the route has an access rule, and otherwise the address of the
-    newest task that serves, or an empty one, with the request that a new task gets."""
-    ingress = view.ingress()
-    if ingress is None or not route.policy.controls_access or not _reaches_tasks(route, host):
+    if not pages or not check.address or not check.old_address:
         return None
-    serving = filter(is_serving, view.tasks_of_service(service.id))
-    task = max(serving, key=lambda task: (task.spec_version, task.id), default=None)
-    address = "" if task is None else _find_address(task, ingress.id)
-    return address, _make_request(view, route, route.backend, host, "/")
+    return check if examples else _continue_alone(service, task, check)
 
 
 def is_checked(task: Task) -> bool:
@@ -81,7 +72,8 @@ def revise_check(
     if task.response_check is None or not _is_on_trial(service, task, tasks):
         return None
     may_wait = task.status.held is not None and now - task.meta.created_at < AWAIT_OTHERS_NS
-    return replace(task.response_check, awaited_service=find_changing() if may_wait else "")
+    check = replace(task.response_check, awaited_service=find_changing() if may_wait else "")
+    return check if _list_examples(task, tasks) else _continue_alone(service, task, check)
 
 
 def find_changing_service(view: View, service: Service, now: int) -> str:
@@ -96,16 +88,28 @@ def find_changing_service(view: View, service: Service, now: int) -> str:
     return ""
 
 
+def _list_examples(task: Task, tasks: Sequence[Task]) -> list[Task]:
+    """Returns the tasks that serve while this one starts."""
+    return [other for other in tasks if is_serving(other) and not (task.stop_first and _share_slot(task, other))]
+
+
+def _continue_alone(service: Service, task: Task, check: ResponseCheck) -> ResponseCheck | None:
+    """While no task serves, a hold helps only if the old version has worked, and returns after a failure."""
+    status, config = service.update_status, updatestatus.active_update_config(service)
+    can_return = status is not None and status.state == updatestatus.UPDATING and config.failure_action == "rollback"
+    if not any(page.old_status for page in check.pages) or (canary.has_template(task, service) and not can_return):
+        return None
+    return replace(check, is_alone=True)
+
+
 def _is_on_trial(service: Service, task: Task, tasks: Sequence[Task]) -> bool:
-    """Whether another version serves, and no task of this one has passed. So restarts, scaling and drains are not
-    held, because their tasks have the version that serves."""
+    """Whether no task of this version has passed. So restarts, scaling and drains are not held, because their tasks
+    have the version that serves."""
     if service.spec.labels.get(PORT_CHECK) == "false":
         return False
     # A task of the version that a rollback or a later update has left stays held until its slot is replaced.
     is_exempt = updatestatus.has_turned_back(service, 0) or exemptions.is_exempt(service)
     if is_exempt and canary.has_template(task, service):
-        return False
-    if not any(map(is_serving, tasks)):
         return False
     began_at = service.update_status.started_at if service.update_status is not None else 0
     # A version that has run before this update may have been rolled back for its errors.
@@ -123,82 +127,6 @@ def _version_of(task: Task) -> tuple[str, set[HttpBackend]]:
 
 def _share_slot(task: Task, other: Task) -> bool:
     return task.slot == other.slot and (bool(task.slot) or task.node_id == other.node_id)
-
-
-def _find_address(task: Task, network_id: str) -> str:
-    for attachment in task.networks:
-        if attachment.network_id == network_id and attachment.addresses:
-            return attachment.addresses[0].partition("/")[0]
-    return ""
-
-
-def _list_pages(view: View, service: Service, task: Task, old: Task) -> Iterator[ComparedPage]:
-    """One for each route that both versions have: its first path, with the first host name that gets requests."""
-    old_routes, own_routes = httplabels.routes(_find_last_labels(service, old)), httplabels.routes(old.labels)
-    asked = set()
-    for route in sorted(httplabels.routes(task.labels), key=lambda route: route.policy.controls_access):
-        for host in route.hosts:
-            before, old_host = _find_earlier_route(old_routes, route, host)
-            if before is None or not _reaches_tasks(route, host) or not _reaches_tasks(before, old_host):
-                continue
-            # A protected path such as /admin may rely on the proxy's login, or do something that no visitor may.
-            is_protected = route.policy.controls_access or before.policy.controls_access
-            path = "/" if is_protected else route.paths[0]
-            old_backend = httplabels.backend_in(own_routes, before, old_routes[0])
-            if (host, path, route.backend) in asked:
-                break
-            asked.add((host, path, route.backend))
-            yield ComparedPage(
-                new=_make_request(view, route, route.backend, host, path),
-                old=_make_request(view, before, old_backend, old_host, path),
-                is_protected=is_protected,
-            )
-            break
-
-
-def _find_earlier_route(
-    old_routes: Sequence[HttpLabels], route: HttpLabels, host: str
-) -> tuple[HttpLabels | None, str]:
-    """Also returns its host name. An address belongs to its route, so a renamed host has the name that it replaces."""
-    same_path = [before for before in old_routes if route.paths[0] in before.paths]
-    for before in same_path:
-        if host in before.hosts and before.policy.redirect in ("", host):
-            return before, host
-    for before in same_path:
-        if before.name == route.name and (replaced := httplabels.find_replaced_host(before, route, host)):
-            return before, replaced
-    return None, ""
-
-
-def _find_last_labels(service: Service, old: Task) -> Mapping[str, str]:
-    """A change of the routes alone replaces no task, so the task's own labels may be older than its last routes."""
-    previous = service.previous_spec
-    if previous is not None and versions.digest_of(previous.task_template) == versions.digest_of(old.spec):
-        return previous.labels
-    return old.labels
-
-
-def _reaches_tasks(route: HttpLabels, host: str) -> bool:
-    """The proxy itself responds during maintenance and with a redirect. A wildcard cannot be requested."""
-    return not route.policy.maintenance and route.policy.redirect in ("", host) and not host.startswith("*")
-
-
-def _make_request(view: View, route: HttpLabels, backend: HttpBackend, host: str, path: str) -> PageRequest:
-    prefix = ""
-    if route.policy.strip_prefix:
-        prefixes = [prefix for prefix in route.policy.stripped or route.paths if path.startswith(prefix)]
-        prefix = max(prefixes, key=len, default="").rstrip("/")
-    # With several paths, the proxy may strip another prefix from each.
-    paths = [path] if route.policy.strip_prefix else list(route.paths)
-    claimed = {other for _, claim in routed_services(view) if host in claim.hosts for other in claim.paths}
-    return PageRequest(
-        url=config_of(view).listeners.origin(host, tls=route.tls != httplabels.OFF) + path,
-        prefix=prefix,
-        port=backend.port,
-        h2c=backend.h2c,
-        paths=paths,
-        other_paths=sorted(claimed.difference(paths)),
-    )
 
 
 def _is_changing(service: Service, tasks: Sequence[Task], now: int) -> bool:

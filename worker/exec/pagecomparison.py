@@ -58,6 +58,9 @@ class PageComparison:
     async def _ask_old_page(self, index: int) -> None:
         """One bad response proves nothing. And a node without an HTTP proxy gets its way to other nodes' tasks only
         together with its first routed task."""
+        if recorded := self._check.pages[index].old_status:
+            self._old_statuses[index] = recorded
+            return
         for tries in range(1, pagestatus.TRIES + 1):
             status = await self._request_status(self._check.old_address, self._check.pages[index].old)
             if not pagestatus.is_server_error(status) or tries == pagestatus.TRIES:

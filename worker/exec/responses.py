@@ -12,11 +12,21 @@ from msgspec.structs import replace
 from api.rules.rollout import pagestatus
 from api.rules.wording.taskerrors import OLD_VERSION_GIVES
 from api.types.objects import TaskStatus
-from api.types.readiness import NO_RESPONSE, ComparedPage, HeldTimes, PortCheck, ResponseCheck
+from api.types.readiness import (
+    DATA_QUIET_S,
+    NO_RESPONSE,
+    NO_SERVER_ERROR,
+    ComparedPage,
+    HeldTimes,
+    PortCheck,
+    ResponseCheck,
+)
 from base.clock import NS
 
 STEADY_NS: Final = 5 * NS
 """While two versions of another service share its traffic, one good response may be luck."""
+WRITING_NS: Final = (DATA_QUIET_S + 5) * NS
+"""Data that still counts as changing this long after the first error was written since, and not only at the start."""
 
 
 class PageError(NamedTuple):
@@ -64,15 +74,27 @@ def status_while_held(
     )
     # The updater has acted on a failure, so the update of another service does not take it back.
     has_failed = status.port_check is PortCheck.FAILED
-    if has_failed or (not is_excused and now_ns - held.error_since >= pagestatus.tolerance_s(error.status) * NS):
+    tolerance_ns = pagestatus.tolerance_s(error.status) * NS
+    if check.is_alone and not has_failed:
+        # A silent page may be calling its own URL, which the proxy holds. An excuse may last longer than requests wait.
+        has_waited = now_ns >= max(start_period_end_ns, held.since) + tolerance_ns
+        if error.status == NO_RESPONSE or (is_excused and has_waited):
+            return None
+    if has_failed or (not is_excused and now_ns - held.error_since >= tolerance_ns):
         return replace(status, err=text, port_check=PortCheck.FAILED, held=held)
     if check.awaited_service:
         text += f". It may need the new version of {check.awaited_service}"
     return replace(status, err=text, port_check=PortCheck.CLOSED, held=held)
 
 
+def has_to_stay(check: ResponseCheck, status: TaskStatus, now_ns: int) -> bool:
+    """For a task that would fail, but is changing its data. If that goes on, no rollback will serve the requests that
+    wait, so the task gets them."""
+    return check.is_alone and status.held is not None and now_ns - status.held.since >= WRITING_NS
+
+
 def _status_after_pass(check: ResponseCheck, status: TaskStatus, now_ns: int) -> TaskStatus | None:
-    if status.held is None or not check.awaited_service:
+    if status.held is None or not check.awaited_service or check.is_alone:
         return None
     passing_since = status.held.passing_since or now_ns
     if now_ns - passing_since >= STEADY_NS:
@@ -81,5 +103,6 @@ def _status_after_pass(check: ResponseCheck, status: TaskStatus, now_ns: int) ->
 
 
 def _describe_error(error: PageError) -> str:
-    result, old_result = pagestatus.describe_page(error.status), pagestatus.describe_status(error.old_status)
+    result = pagestatus.describe_page(error.status)
+    old_result = "no 5xx" if error.old_status == NO_SERVER_ERROR else pagestatus.describe_status(error.old_status)
     return f"it gets no traffic, because {error.url} gives {result}, {OLD_VERSION_GIVES} {old_result}"

@@ -389,7 +389,7 @@ def _step_until_responding(task: Task, status: TaskStatus, seen: Observation, no
     if task.response_check is None:
         return None
     held = responses.status_while_held(task.response_check, status, seen.page_error, now_ns, seen.start_period_end_ns)
-    if held is None:
+    if held is None or (seen.changes_data and responses.has_to_stay(task.response_check, held, now_ns)):
         return None
     if held == status or seen.changes_data:
         return Step(action=Action.PAUSE)

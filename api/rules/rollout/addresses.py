@@ -6,6 +6,7 @@ Healthy tasks do not show that a site works: a health check can pass while every
 import enum
 from collections.abc import Iterator
 from http import HTTPStatus
+from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -15,6 +16,9 @@ from api.rules.rollout import pagestatus
 from api.rules.rollout.pagestatus import describe_status
 from api.types.readiness import PortResponse, UrlResponse
 from api.types.swarm import ServiceSpec
+
+BEHIND_ACCESS_RULE: Final = " (behind its access rule)"
+"""Ends the name of an address that is tried straight at a task."""
 
 
 class Certificate(enum.Enum):
@@ -86,7 +90,7 @@ def judge_task(response: UrlResponse, service: str, status: int) -> Address:
     """For the direct request behind an access rule. Without the proxy's login a program may give any error, so the
     response counts only compared with the earlier one."""
     return Address(
-        name=f"{response.url} (behind its access rule)",
+        name=response.url + BEHIND_ACCESS_RULE,
         service=service,
         works=not pagestatus.is_server_error(status),
         state=pagestatus.describe_page(status),

@@ -25,7 +25,7 @@ async def probe_urls(swarm: Swarm, request_status: RequestStatus, service: Servi
     from daemon.features.deploychecks.pages import PageCheck
     from manager.httpproxy.routes import config_of, listeners_of
     from manager.overview import destinations
-    from manager.startup.responses import choose_direct_request
+    from manager.startup.pages import choose_direct_request
 
     view, own_id = swarm.manager().store.view(), swarm.info().node_id
     ready = [node for node in view.all(Node) if node.status.state is NodeState.READY]

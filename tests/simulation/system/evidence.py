@@ -7,7 +7,7 @@ from dataclasses import replace
 from tests.simulation.system import behaviors, lastingfaults, visitors
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.degraded import SEED_WITH_A_WORKER, deploy, serving_settings, start_with
-from tests.simulation.system.evidencesteps import fail_once, managers_of_0_9_0
+from tests.simulation.system.evidencesteps import fail_once, managers_of_0_10_0
 from tests.simulation.system.heldtasks import deploy_unnoticed
 from tests.simulation.system.project import STACK, Project, Service
 from tests.simulation.system.takeovers import abandon
@@ -238,9 +238,9 @@ async def readers_get_the_reasons_without_a_hidden_part(user):
 
 
 @case
-async def managers_of_0_9_0_give_the_same_verdicts(user):
+async def managers_of_0_10_0_give_the_same_verdicts(user):
     world = user.world
-    with managers_of_0_9_0():
+    with managers_of_0_10_0():
         await start_with(user, WEB)
         await deploy(user, replace(BROKEN, fails=visitors.BEHIND_LOGIN), status=1)
         await abandon(user, replace(BROKEN, order="stop-first"))

@@ -5,8 +5,6 @@ import itertools
 from dataclasses import replace
 from unittest import mock
 
-import msgspec
-
 from tests.simulation.system import behaviors, visitors
 from tests.simulation.system.project import SITE, Service
 from tests.simulation.system.steps import step
@@ -27,30 +25,20 @@ def fail_once(world, number, status):
 
 
 @contextlib.contextmanager
-def managers_of_0_9_0():
-    """One process runs one release. So these managers only drop the fields that 0.9.0 does not store or send."""
-    from daemon.features.deploychecks.pages import PageCheck
-    from manager.stacks import outcome
+def managers_of_0_10_0():
+    """One process runs one release. So these managers only leave out the fields that 0.10.0 does not store or send."""
+    from manager.overview import status
     from manager.startup import responses
 
-    def without(function, **fields):
-        return lambda *arguments: msgspec.structs.replace(function(*arguments), **fields)
-
-    async def run(check, run=PageCheck.run):
-        await run(check)
-        check._response.has_failed = False
-
     with (
-        mock.patch.object(outcome, "limit_failure", without(outcome.limit_failure, public_reason=[])),
-        mock.patch.object(responses, "_make_request", without(responses._make_request, paths=[], other_paths=[])),
-        mock.patch.object(responses, "choose_direct_request", return_value=None),
-        mock.patch.object(PageCheck, "run", run),
+        mock.patch.object(status, "_is_old_and_running", return_value=False),
+        mock.patch.object(responses, "with_old_status", lambda page, *_: page),
     ):
         yield
 
 
 def _draw_managers(rng):
-    return managers_of_0_9_0() if rng.random() < 0.3 else contextlib.nullcontext()
+    return managers_of_0_10_0() if rng.random() < 0.3 else contextlib.nullcontext()
 
 
 def _require_verdict(user, command, *, is_broken, host=SITE):

@@ -214,6 +214,72 @@ async def a_hot_fix_a_rollback_and_a_restart_are_not_held(user):
     await deploy(user, WEB)
 
 
+# --- a single replica that stops first --------------------------------------------------------------------------------
+
+WITH_DATA = replace(WEB, volume="uploads", check_interval="", has_check=False)
+STORE = Service("store", "db", volume="data", dataset="store", starts=behaviors.QUICKLY, has_check=False, setting=1)
+
+
+async def deploy_with_a_gap(user, *services, **options):
+    """Returns the output, and for how long the route had no task. No task may give a visitor an error."""
+    async with record_failures(user.world) as failures:
+        output = await deploy(user, *services, **options)
+    assert set(failures) <= {503}, output
+    return output, len(failures) / 4
+
+
+@case
+async def a_broken_version_with_data_returns_while_requests_wait_and_a_warm_up_passes(user):
+    for web in (WITH_DATA, replace(WITH_DATA, check_interval="30s", has_check=True)):
+        await start_with(user, web, WORKER)
+        for fails in (visitors.WITH_500, visitors.WITH_404):
+            broken = replace(web, build=2, setting=2, fails=fails)
+            output, gap_s = await deploy_with_a_gap(user, broken, replace(WORKER, build=2), status=1)
+            assert "it gets no traffic" in output, output
+            assert 20 < gap_s < 30, gap_s
+            assert serving_settings(user.world, web) == {"1"}
+    await deploy_with_a_gap(user, replace(web, setting=2, fails=visitors.WHILE_WARMING_UP))
+    await deploy_with_a_gap(user, replace(web, setting=3, starts=behaviors.MIGRATES))
+
+
+@case
+async def replicas_that_all_stop_at_once_are_probed(user):
+    web = replace(WEB, replicas=2, order="stop-first", parallelism=2)
+    await start_with(user, web)
+    await deploy_with_a_gap(user, replace(web, build=2, fails=visitors.WITH_500), status=1)
+    await deploy_with_a_gap(user, replace(web, build=3))
+
+
+@case
+async def a_version_that_has_to_stay_gets_the_traffic(user):
+    world = user.world
+    for changes in ({"failure_action": "pause"}, {"has_sessions": True}):
+        await start_with(user, replace(WITH_DATA, **changes))
+        await deploy(user, replace(WITH_DATA, setting=2, fails=visitors.WITH_500, **changes), status=1)
+        assert request(world) == (500 if "failure_action" in changes else 200)
+    broken = replace(WITH_DATA, setting=2, fails=visitors.WITH_500, has_sessions=True)
+    async with record_failures(world) as failures:
+        output = await deploy(user, broken, options=["--timeout=100"], status=1)
+    assert "shop_web: is left running" in output, output
+    assert failures.count(503) / 4 < 75, failures
+    assert request(world) == 500
+    await deploy(user, WITH_DATA)
+
+
+@case
+async def a_hot_fix_with_data_goes_live_and_a_slow_database_holds_nothing_back(user):
+    world, web = user.world, replace(WITH_DATA, calls="store")
+    await start_with(user, web, STORE)
+    await deploy(user, replace(web, fails=visitors.WITH_500), STORE, options=[ALLOW])
+    output = await deploy(user, replace(web, setting=2, fails=visitors.WITH_500), STORE, status=1)
+    assert "live but broken" in output, output
+    await deploy(user, replace(web, setting=3), STORE)
+    async with record_failures(world) as failures:
+        await deploy(user, replace(web, setting=4), replace(STORE, starts=behaviors.MIGRATES))
+    assert failures.count(503) / 4 < 75, failures
+    assert serving_settings(world, web) == {"4"}
+
+
 # --- the image comes before the stop ----------------------------------------------------------------------------------
 
 

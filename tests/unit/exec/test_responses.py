@@ -6,21 +6,33 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.labels import DEPLOYED_BY, PORT_CHECK, STACK_LABEL
-from api.types.objects import NetworkAttachment, SwarmNetwork, TaskState, TaskStatus
-from api.types.readiness import NO_RESPONSE, ComparedPage, PageRequest, PortCheck, ResponseCheck
+from api.types.objects import NetworkAttachment, SwarmNetwork, Task, TaskState, TaskStatus
+from api.types.readiness import (
+    DATA_QUIET_S,
+    NO_RESPONSE,
+    NO_SERVER_ERROR,
+    ComparedPage,
+    PageRequest,
+    PortCheck,
+    ResponseCheck,
+)
+from api.types.stacks import StackRevision
 from api.types.swarm import NetworkSpec
 from base.clock import NS
+from manager.startup.pages import with_old_status
 from manager.startup.responses import choose_response_check
 from tests.unit.manager import make
 from tests.unit.manager.test_site import view_of
 from worker.exec.pagecomparison import PageComparison
 from worker.exec.responses import PageError, is_error, status_while_held
+from worker.exec.step import Observation, Phase, next_step
 
 ROUTE = {"host": "shop.test", "port": "80"}
 INGRESS = SwarmNetwork(id="ingress", spec=NetworkSpec(name="ingress", ingress=True))
 REQUEST = PageRequest(url="https://shop.test/", port=80)
 PAGE = ComparedPage(new=REQUEST, old=REQUEST)
 CHECK = ResponseCheck(address="new", old_address="old", pages=[PAGE])
+ALONE = replace(CHECK, is_alone=True)
 
 
 def labels_of(route):
@@ -87,7 +99,7 @@ def test_each_route_that_reaches_the_task_is_asked_once(route, urls):
         pytest.param({"new_route": ROUTE | {"path": "/other"}}, id="no route that both have"),
         pytest.param({"old_image": ""}, id="the same version"),
         pytest.param({"old_state": TaskState.FAILED}, id="nothing serves"),
-        pytest.param({"stop_first": True}, id="the only old task stops first"),
+        pytest.param({"stop_first": True}, id="the only old task stops first, and no deployment has tried it"),
         pytest.param({"labels": labels_of(ROUTE) | {PORT_CHECK: "false"}}, id="turned off"),
         pytest.param({"labels": {"shoal.http.host": "shop.test", "shoal.http.port": "80"}}, id="a plain service"),
     ],
@@ -155,10 +167,50 @@ def play(status_at, *, awaits_until=0, start_period=0, check=CHECK):
             ("runs", 35),
             id="two versions of a backend",
         ),
+        (lambda second: 500, {"check": ALONE}, ("fails", 21)),
+        (lambda second: 503 if second < 41 else 200, {"check": ALONE}, ("runs", 41)),
+        (lambda second: 500, {"check": ALONE, "start_period": 30}, ("fails", 50)),
+        pytest.param(lambda second: NO_RESPONSE, {"check": ALONE}, ("runs", 1), id="it may call its own URL"),
+        pytest.param(lambda second: 500, {"check": ALONE, "awaits_until": 100}, ("runs", 21), id="a slow update"),
+        pytest.param(lambda second: 500, {"check": ALONE, "awaits_until": 4}, ("fails", 24), id="a quick update"),
+        pytest.param(lambda second: 500, {"check": replace(ALONE, grace_s=65)}, ("runs", 21), id="a new password"),
     ],
 )
 def test_the_end_of_the_wait(status_at, options, expected):
     assert play(status_at, **options) == expected
+
+
+@pytest.mark.parametrize(
+    ("writes_until", "expected"),
+    [(-DATA_QUIET_S, (PortCheck.FAILED, 21)), (1, (PortCheck.FAILED, 61)), (1000, (TaskState.RUNNING, 66))],
+)
+def test_a_task_that_stops_first_fails_once_its_data_is_quiet_and_runs_if_it_keeps_writing(writes_until, expected):
+    task, status = Task(id="t1", response_check=ALONE), TaskStatus(state=TaskState.STARTING)
+    seen = Observation(Phase.RUNNING, "c1", page_error=PageError("https://shop.test", 500, 200))
+    for second in range(1, 100):
+        changes_data = second > 20 and second < writes_until + DATA_QUIET_S
+        status = next_step(task, status, replace(seen, changes_data=changes_data), second * NS).status or status
+        if status.port_check is PortCheck.FAILED or status.state is TaskState.RUNNING:
+            break
+    assert (status.port_check or status.state, second) == expected
+
+
+@pytest.mark.parametrize(
+    ("worked", "status", "is_protected", "expected"),
+    [
+        ({"https://shop.test": "web"}, 200, False, 200),
+        pytest.param({"https://shop.test": "web"}, 0, False, NO_SERVER_ERROR, id="an API without a first page"),
+        pytest.param({}, 0, False, 0, id="an outage"),
+        pytest.param({"https://shop.test": "blog"}, 200, False, 0, id="another service had the route"),
+        pytest.param({"https://shop.test": "web"}, 0, True, 0, id="only the proxy has responded"),
+        ({"https://shop.test/admin (behind its access rule)": "web"}, 0, True, NO_SERVER_ERROR),
+    ],
+)
+def test_the_deployment_has_the_responses_of_a_version_that_stops_first(worked, status, is_protected, expected):
+    service, statuses = make.service(1), dict.fromkeys(worked, status) if status else {}
+    service = replace(service, spec=replace(service.spec, name="web"))
+    revision = StackRevision(id="shop/2", stack="shop", number=2, worked=worked, statuses=statuses)
+    assert with_old_status(replace(PAGE, is_protected=is_protected), service, revision).old_status == expected
 
 
 @pytest.mark.virtual_time
