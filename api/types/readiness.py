@@ -11,7 +11,6 @@ LISTENERS_SERVICE: Final = "listeners"
 """On the peer channel. The node sends its `NodeListeners`."""
 DATA_CHANGES_SERVICE: Final = "data-changes"
 """On the peer channel. A manager sends `TaskIds`, and the node returns those of the tasks that change their data."""
-LISTEN_WAIT_S: Final = 60
 RESPONSE_S: Final = 5.0
 """How long a deployment waits for the response of a page."""
 NO_RESPONSE: Final = 0
@@ -59,7 +58,6 @@ class ListenWait(Record, frozen=True, kw_only=True):
 
     ports: list[int] = []
     """Targets of its published ports. If there is none, any port is enough."""
-    limit_s: int = LISTEN_WAIT_S
 
 
 class PageRequest(Record, frozen=True, kw_only=True):

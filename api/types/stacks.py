@@ -56,8 +56,6 @@ class StackLock(Record, frozen=True, kw_only=True):
     """By name, the records of the services that this revision creates."""
     accepting: list[str] = []
     """The services whose data this revision changes."""
-    deadline: int = 0
-    """When its client stops waiting for the rollout; 0 if it does not wait."""
     allows_closed_ports: bool = False
     """A new task need not open the routed ports that its predecessor has open."""
     ignores_majority: bool = False

@@ -13,7 +13,6 @@ from api.types.levels import CLIENT_TOO_OLD
 from api.types.objects import Service
 from api.types.stacks import ONE_OFF_LABEL, Result, StackLock, StackRevision
 from api.types.values import StackValues
-from base.clock import NS
 from manager import isolation
 from manager import operations as ops
 from manager.controlapi import validate
@@ -118,8 +117,6 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
             added.append(updated)
             room -= size
     lock = replace(lock, allows_closed_ports=operation.allow_closed_ports, ignores_majority=operation.ignore_majority)
-    if operation.verdict is not None and 0 < operation.verdict.timeout_s <= takeover.TIMEOUT_MAX_S:
-        lock = replace(lock, deadline=now + operation.verdict.timeout_s * NS)
     new_records = _store_records(batch, admission, _find_undone_failures(operation, batch))
     batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
     _store_and_prune_revisions(batch, added)

@@ -9,9 +9,8 @@ task serves.
 from api.rules.labels import httplabels
 from api.types.labels import PORT_CHECK, STACK_LABEL
 from api.types.objects import Service, Task, TaskState
-from api.types.readiness import LISTEN_WAIT_S, ListenWait
+from api.types.readiness import ListenWait
 from api.types.stacks import StackLock
-from base.clock import NS
 from manager.spec.specequal import specs_equal
 from manager.startup import versions
 from manager.startup.serving import is_serving
@@ -35,15 +34,7 @@ def choose_listen_wait(view: View, service: Service, task: Task, now: int) -> Li
     if not examples or not all(other.status.listens for other in examples):
         return None
     ports = task.tcp_targets.intersection(*(other.status.open_ports for other in examples))
-    return ListenWait(ports=sorted(ports), limit_s=choose_limit_s(view, service, now))
-
-
-def choose_limit_s(view: View, service: Service, now: int) -> int:
-    """For a wait that ends with traffic in any case. It must not fail a deployment with a short `--timeout`."""
-    lock = view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
-    if lock is not None and lock.is_live(now) and lock.deadline > now:
-        return min(LISTEN_WAIT_S, (lock.deadline - now) // NS // 2)
-    return LISTEN_WAIT_S
+    return ListenWait(ports=sorted(ports))
 
 
 def is_held_until_listening(task: Task) -> bool:

@@ -277,7 +277,8 @@ class Controller:
             seen = replace(seen, closed=tuple(closed for closed in results if closed is not None))
         if needs_listeners(self.task, self.status, seen):
             listeners = await self._engine.tcp_listeners(seen.container_id)
-            seen = replace(seen, listens=bool(listeners), open_ports=listening.list_open_ports(self.task, listeners))
+            open_ports = listening.list_open_ports(self.task, listeners)
+            seen = replace(seen, listens=bool(listeners), open_ports=open_ports, listeners=tuple(listeners))
         if self._pages is not None and needs_pages(self.task, self.status, seen, self._clock.now_ns()):
             seen = replace(seen, page_error=await self._find_page_error(self._pages, seen))
         if needs_data_changes(self.task, self.status, seen, self._clock.now_ns()):

@@ -1,18 +1,15 @@
 """Keeps a task from running until it listens as the serving tasks of its service do (`Task.listen_wait`). Pure.
 
 The node reads the task's sockets and does not connect, because a database logs or counts such a connection as an
-attack. The wait is bounded and fails nothing: a program may need a lock that its predecessor holds.
+attack. A task that does not listen never replaces one that does, so the wait has no limit of its own.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable, Sequence
 from ipaddress import IPv6Address, ip_address
 from typing import Final
 
-from msgspec.structs import replace
-
 from api.types.objects import Task, TaskStatus
-from api.types.readiness import Listener, PortCheck
-from base.clock import NS
+from api.types.readiness import Listener
 from worker.exec import readiness
 
 PORTS_MAX: Final = 20
@@ -30,28 +27,26 @@ def may_open_more(task: Task, status: TaskStatus) -> bool:
     return not status.listens or status.open_ports != _list_watched_ports(task)
 
 
-def describe_wait(task: Task, open_ports: Collection[int], *, listens: bool, has_health_check: bool) -> str:
-    """Returns why the task gets no traffic yet, or an empty string."""
-    if task.listen_wait is None:
-        return ""
-    for port in _list_watched_ports(task):
-        if port in task.listen_wait.ports and port not in open_ports:
-            return f"the program does not listen on 0.0.0.0:{port} yet"
-    # These say better than any socket when the program is ready.
-    if listens or has_health_check or readiness.ports_to_check(task):
-        return ""
-    return "the program listens on no port yet"
-
-
-def status_while_waiting(task: Task, status: TaskStatus, reason: str, now_ns: int) -> TaskStatus | None:
+def status_while_waiting(
+    task: Task, status: TaskStatus, listeners: Sequence[Listener], now_ns: int, *, has_health_check: bool
+) -> TaskStatus | None:
     """Returns None if the task counts as running."""
-    waited_ns = now_ns - status.timestamp
-    limit_s = task.listen_wait.limit_s if task.listen_wait is not None else 0
-    if not reason or waited_ns >= limit_s * NS:
+    if task.listen_wait is None:
         return None
-    if waited_ns < readiness.QUIET_NS:
+    open_ports = list_open_ports(task, listeners)
+    closed = [port for port in _list_watched_ports(task) if port in task.listen_wait.ports and port not in open_ports]
+    local = [listener for listener in listeners if closed and listener.port == closed[0]]
+    if local:
+        text = f"the program listens on {readiness.format_listeners(local)}. Let it listen on 0.0.0.0:{closed[0]}"
+    elif closed:
+        text = f"the program does not listen on 0.0.0.0:{closed[0]} yet"
+    elif listeners or has_health_check or readiness.ports_to_check(task):
+        return None  # the last two say better than any socket when the program is ready
+    else:
+        text = "the program listens on no port yet"
+    if not status.port_check and now_ns - status.timestamp < readiness.QUIET_NS:
         return status
-    return replace(status, err=f"{reason}. It gets traffic anyway after {limit_s} s", port_check=PortCheck.CLOSED)
+    return readiness.status_while_refusing(task, status, text, now_ns, has_started=bool(local))
 
 
 def _list_watched_ports(task: Task) -> list[int]:

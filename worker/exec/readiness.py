@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.rules.labels import httplabels
-from api.types.labels import PORT_CHECK
+from api.types.labels import DEPLOYED_BY, PORT_CHECK
 from api.types.objects import Task, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from base import hostport
@@ -52,11 +52,18 @@ def status_while_closed(
     if not task.requires_ports and closed.port not in task.awaited_ports:
         # Its other routes and ports have served without this one, and must do so again after a restart.
         return None if waited_ns >= LIMIT_NS else status
+    # Nothing serves while a task that stops first opens its ports one after another, so any port ends its start.
+    is_alone = task.stop_first and DEPLOYED_BY in task.labels
+    has_started = healthy or any(is_alone or listener.port == closed.port for listener in closed.listeners)
+    return status_while_refusing(task, status, text, now_ns, has_started=has_started)
+
+
+def status_while_refusing(task: Task, status: TaskStatus, text: str, now_ns: int, *, has_started: bool) -> TaskStatus:
+    """Only a program that has finished its start can fail. `text`: what it listens on."""
     if text != status.err:  # the program has opened or closed a socket, so it may still be starting
         return replace(status, timestamp=now_ns, err=text, port_check=PortCheck.CLOSED)
     check = task.spec.container_spec.healthcheck
-    has_started = healthy or any(listener.port == closed.port for listener in closed.listeners)
-    if has_started and waited_ns >= max(LIMIT_NS, check.start_period if check is not None else 0):
+    if has_started and now_ns - status.timestamp >= max(LIMIT_NS, check.start_period if check is not None else 0):
         return replace(status, port_check=PortCheck.FAILED)
     return status
 
@@ -74,14 +81,14 @@ def _describe_closed_ports(task: Task, closed: ClosedPort) -> str:
     text = f"port {closed.port} refuses the HTTP proxy's connections"
     if same := [listener for listener in closed.listeners if listener.port == closed.port]:
         if any(listener.address in ("0.0.0.0", "::") for listener in same):  # it has opened the port just now
-            return f"{text}: the program listens on {_format_listeners(same)}"
-        return f"{text}: the program listens on {_format_listeners(same)}. Let it listen on 0.0.0.0:{closed.port}"
+            return f"{text}: the program listens on {format_listeners(same)}"
+        return f"{text}: the program listens on {format_listeners(same)}. Let it listen on 0.0.0.0:{closed.port}"
     if closed.listeners:
         names = [route.name for route in httplabels.routes(task.labels) if route.backend.port == closed.port]
         label = f"{httplabels.prefix_of(names[0])}port" if names else httplabels.PORT
-        return f"{text}: the program listens on {_format_listeners(closed.listeners)}. Check the label {label}"
+        return f"{text}: the program listens on {format_listeners(closed.listeners)}. Check the label {label}"
     return f"{text}: the program listens on no port yet"
 
 
-def _format_listeners(listeners: list[Listener]) -> str:
+def format_listeners(listeners: list[Listener]) -> str:
     return ", ".join(hostport.join_host_port(listener.address, listener.port) for listener in listeners[:LISTENERS_MAX])

@@ -14,7 +14,7 @@ from api.rules.wording.taskerrors import UNHEALTHY_CONTAINER, non_zero_exit
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.mountsharing import has_writable_data
 from api.types.objects import Task, TaskState, TaskStatus
-from api.types.readiness import ClosedPort, PortCheck, StartChecks
+from api.types.readiness import ClosedPort, Listener, PortCheck, StartChecks
 from api.types.swarm import STOP_GRACE_NS, PortConfig
 from base.clock import NS
 from worker.exec import listening, readiness, responses, slowstart
@@ -54,6 +54,8 @@ class Observation(msgspec.Struct, frozen=True):
     """Whether it has a listening TCP socket. Checked only if `needs_listeners`."""
     open_ports: tuple[int, ...] = ()
     """As in `TaskStatus`. Checked together with `listens`."""
+    listeners: tuple[Listener, ...] = ()
+    """Likewise."""
     changes_data: bool = False
     """As `worker.exec.datachanges`. Checked only if `needs_data_changes`."""
     ports: tuple[PortConfig, ...] = ()
@@ -374,13 +376,10 @@ def _step_when_port_closed(task: Task, status: TaskStatus, seen: Observation, no
 
 
 def _step_until_listening(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step | None:
-    reason = listening.describe_wait(
-        task, seen.open_ports, listens=bool(seen.listens), has_health_check=bool(seen.health)
-    )
-    waiting = listening.status_while_waiting(task, status, reason, now_ns)
+    waiting = listening.status_while_waiting(task, status, seen.listeners, now_ns, has_health_check=bool(seen.health))
     if waiting is None:
         return None
-    if waiting == status:
+    if waiting == status or seen.changes_data:
         return Step(action=Action.PAUSE)
     return Step(status=replace(waiting, container_id=seen.container_id))
 

@@ -128,7 +128,7 @@ _HTTP: Final = (
     "the label {name} is set|no task is running and healthy|no task accepts connections to port {...}",
     "port {n} refuses the HTTP proxy's connections|the program listens on no port yet",
     "the program listens on {sockets}|Let it listen on {sockets}|Check the label shoal.http.port",
-    "Check the label shoal.http.route.{name}.port",
+    "Check the label shoal.http.route.{name}.port|the program does not listen on {sockets} yet",
     "shoal.http.{name}|there is no service {name} with a route|no task of {name} is running and healthy",
     "no ACME directory is set|the CA's terms of service are not accepted|secret {name} does not exist",
     "cannot use secret {name}|line {n} is not NAME=value {...}|the order is invalid|lego|lego is not installed",

@@ -31,7 +31,8 @@ _SERVER_ERROR: Final = re.compile(r"(?:returned error:|HTTP Error|ERROR) (?:HTTP
 def hint_for_task(task: Task) -> str:
     """Empty: nothing better is known than the reason itself."""
     reason = task.status.err
-    return "; ".join(dict.fromkeys(describe(task) for phrase, describe in _HINTS if phrase in reason)) if reason else ""
+    hints = (describe(task) for phrase, describe in _HINTS if phrase in reason) if reason else ()
+    return "; ".join(dict.fromkeys(filter(None, hints)))
 
 
 def _in_users_words(task: Task, in_file: str, with_docker: str) -> str:
@@ -67,6 +68,10 @@ def _local_volumes(task: Task) -> str:
 
 def _add_node_suffix(task: Task) -> str:
     return "" if _local_volumes(task) else ", or add a node"
+
+
+def _lock_hint(task: Task) -> str:
+    return _WAITS_FOR_LOCK if task.replaces_running and not task.stop_first else ""
 
 
 def _unavailable_hint(task: Task) -> str:
@@ -249,6 +254,8 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
         "listens on no port yet",
         _make_fixed_hint(f"if other tasks must reach it first, set the label {PORT_CHECK}=false"),
     ),
+    ("listens on no port yet", _lock_hint),
+    ("does not listen on 0.0.0.0", _lock_hint),
     (
         OLD_VERSION_GIVES,
         _make_fixed_hint(
@@ -256,8 +263,8 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
             "the version has traffic, deploy with --allow-broken-addresses"
         ),
     ),
-    (f"gives 503 Service Unavailable, {OLD_VERSION_GIVES}", _make_fixed_hint(_WAITS_FOR_LOCK)),
-    (f"gives no response, {OLD_VERSION_GIVES}", _make_fixed_hint(_WAITS_FOR_LOCK)),
+    (f"gives 503 Service Unavailable, {OLD_VERSION_GIVES}", _lock_hint),
+    (f"gives no response, {OLD_VERSION_GIVES}", _lock_hint),
     ("No such image", _image_hint),
     ("no address here for", _make_fixed_hint("add a constraint for nodes with that address or interface")),
     (

@@ -131,6 +131,17 @@ async def the_held_task_gets_the_traffic_when_the_old_ones_node_is_lost(user):
 
 
 @case
+async def a_backend_that_does_not_listen_never_replaces_one_that_does(user):
+    web, api = replace(WEB, calls="api"), replace(API, has_check=False, check_interval="")
+    await start_with(user, web, api)
+    silent = replace(api, setting=2, starts=behaviors.NEVER)
+    output = await deploy_unnoticed(user, web, silent, options=["--timeout=100"], status=1)
+    assert "order: stop-first" in output, output
+    assert "shop_api: rolled back" in output, output
+    await deploy_unnoticed(user, web, replace(api, setting=3, starts=behaviors.MIGRATES))
+
+
+@case
 async def two_versions_that_need_each_other_fail_and_name_the_flag(user):
     api = replace(API, host="api.example.com", starts="", calls="web", node="w1")
     web = replace(WEB, calls="api")

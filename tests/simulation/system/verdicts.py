@@ -390,8 +390,10 @@ async def a_migration_on_data_outlasts_the_time_limit_of_the_verdict(user):
 @case
 async def a_published_port_that_refuses_is_rolled_back(user):
     await start_with(user, PUBLISHED)
-    output = await deploy(user, replace(PUBLISHED, setting=2, listens="loopback"), status=1)
-    assert "port 8080/tcp worked before it" in output, output
+    async with record_failures(user.world, port=PUBLISHED.port) as failures:
+        output = await deploy(user, replace(PUBLISHED, setting=2, listens="loopback"), status=1)
+    assert "Let it listen on 0.0.0.0:80" in output, output
+    assert failures == []
     assert serving_settings(user.world, WEB) == {"1"}
     await deploy(user, replace(PUBLISHED, setting=2, listens="loopback"), options=[ALLOW])
     await deploy(user, replace(PUBLISHED, setting=3, listens="loopback"))  # it was closed before

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from api.types.dataplane import OverlayService, OverlayTask
 from api.types.labels import DEPLOYED_BY, PORT_CHECK, STACK_LABEL
 from api.types.objects import Endpoint, TaskState, TaskStatus
-from api.types.readiness import Listener, ListenWait
+from api.types.readiness import Listener, ListenWait, PortCheck
 from api.types.swarm import PortConfig
 from base.clock import NS
 from manager.orchestrator.plan import plan_service
@@ -56,7 +56,9 @@ def run(wait, sockets, health=""):
             listeners.append(Listener(protocol="tcp", address=address, port=int(port)))
         seen = Observation(Phase.RUNNING, "c1", health=health)
         if needs_listeners(task, status, seen):
-            seen = replace(seen, listens=bool(listeners), open_ports=list_open_ports(task, listeners))
+            seen = replace(
+                seen, listens=bool(listeners), open_ports=list_open_ports(task, listeners), listeners=tuple(listeners)
+            )
         status = next_step(task, status, seen, second * NS).status or status
     return status
 
@@ -67,14 +69,28 @@ def run(wait, sockets, health=""):
         (None, {9: "0.0.0.0:80"}, "", 1),
         (ListenWait(), {9: "0.0.0.0:41234"}, "", 9),
         (ListenWait(), {9: "0.0.0.0:41234"}, HEALTHY, 1),
-        (ListenWait(), {}, "", 60),
+        (ListenWait(), {75: "0.0.0.0:80"}, "", 75),
         (ListenWait(ports=[80]), {3: "0.0.0.0:9229", 9: ":::80"}, HEALTHY, 9),
-        (ListenWait(ports=[80]), {3: "127.0.0.1:80", 4: "::ffff:127.0.0.1:80"}, "", 60),
     ],
 )
-def test_a_task_runs_once_it_listens_or_after_a_minute(wait, sockets, health, second):
+def test_a_task_runs_once_it_listens(wait, sockets, health, second):
     status = run(wait, sockets, health)
     assert (status.state, status.ran_at / NS, status.err) == (TaskState.RUNNING, second, "")
+
+
+@pytest.mark.parametrize(
+    ("wait", "sockets", "expected", "text"),
+    [
+        (ListenWait(), {}, PortCheck.CLOSED, "listens on no port yet"),
+        (ListenWait(ports=[80]), {3: "0.0.0.0:9229"}, PortCheck.CLOSED, "does not listen on 0.0.0.0:80"),
+        (ListenWait(ports=[80]), {3: "127.0.0.1:80"}, PortCheck.FAILED, "Let it listen on 0.0.0.0:80"),
+        (ListenWait(ports=[80]), {80: "::ffff:127.0.0.1:80"}, PortCheck.CLOSED, "Let it listen on 0.0.0.0:80"),
+    ],
+)
+def test_a_task_that_does_not_listen_never_runs(wait, sockets, expected, text):
+    status = run(wait, sockets)
+    assert (status.state, status.port_check) == (TaskState.STARTING, expected)
+    assert text in status.err
 
 
 def test_a_port_that_opens_late_is_recorded_for_the_successor():

@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.rules.wording.descriptions import hide_quotation
+from api.types.labels import DEPLOYED_BY
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec
@@ -53,6 +54,16 @@ def test_a_slow_start_is_no_failure(closed):
     assert (waiting.state, waiting.port_check) == (TaskState.STARTING, PortCheck.CLOSED)
     running = status_after(0, NEW_VERSION, None, status=waiting)
     assert (running.state, running.err, running.port_check) == (TaskState.RUNNING, "", PortCheck.NONE)
+
+
+def test_a_task_that_stops_first_fails_on_other_ports_unless_it_changes_its_data():
+    task, other = replace(NEW_VERSION, stop_first=True, labels=ROUTE | {DEPLOYED_BY: "shoal"}), listening("0.0.0.0:80")
+    waiting = status_after(25, task, other)
+    assert waiting.port_check is PortCheck.CLOSED
+    assert status_after(40, task, other).port_check is PortCheck.FAILED
+    assert status_after(1000, task, listening()).port_check is PortCheck.CLOSED
+    migrating = Observation(Phase.RUNNING, "c1", closed=(other,), changes_data=True)
+    assert next_step(task, waiting, migrating, 100 * NS).action is Action.PAUSE
 
 
 def test_a_start_period_delays_the_failure():
