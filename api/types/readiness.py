@@ -88,10 +88,11 @@ class ResponseCheck(Record, frozen=True, kw_only=True):
     """The pages that a task of a new version must serve before it gets traffic (`manager.startup.responses`)."""
 
     address: str
-    """Of the task, on the ingress network."""
+    """Of the task: on the ingress network, or without a route, on a network that it shares with the old task."""
     old_address: str
     """Of a task that serves. Without one it is `address`, so a node that lacks `old_status` finds no difference."""
     pages: list[ComparedPage]
+    """Empty without a route. The node then compares the ports (`worker.exec.portcomparison`)."""
     is_alone: bool = False
     """No other task serves, so requests wait while this one is held."""
     grace_s: int = 0

@@ -38,6 +38,14 @@ async def exchange_http1(streams: Streams, host: str, target: str, headers: Head
     return head
 
 
+async def exchange_bare(streams: Streams) -> ResponseHead:
+    """Requests `/` from a peer that may speak another protocol. HTTP/1.0 needs no `Host` header, which Redis takes for
+    an attack. Raises as `exchange_http1`."""
+    reader, writer = streams
+    writer.write(b"GET / HTTP/1.0\r\n\r\n")
+    return await _read_head(reader)
+
+
 async def _read_head(reader: asyncio.StreamReader) -> ResponseHead:
     """As tolerant as a browser: a malformed header is no reason to fail a deployment."""
     match = _STATUS_LINE.match(await reader.readline())

@@ -26,7 +26,8 @@ def record_exemption(view: View, before: Service, after: Service, now: int) -> S
         lock = _find_lock(view, after, now)
         if lock is None or not lock.allows_closed_ports:
             return after
-    if httplabels.HOST in after.spec.labels and _exempts(view, before, now):
+    is_probed = httplabels.HOST in after.spec.labels or updatestatus.starts_first(after)
+    if is_probed and _exempts(view, before, now):
         return replace(after, unchecked_digest=versions.digest_of(after.spec.task_template))
     return replace(after, unchecked_digest="")
 

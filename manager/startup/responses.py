@@ -1,4 +1,4 @@
-"""Keeps a new version from the traffic until it responds to its routes as the old version does. Pure.
+"""Keeps a new version from the traffic until it responds as the old version does. Pure.
 
 No setting says what a working page looks like, but the tasks that serve show it. The scheduler stores the requests in
 the new task (`Task.response_check`), and its node sends them to both versions (`worker.exec.responses`). The
@@ -36,28 +36,38 @@ def choose_response_check(view: View, service: Service, task: Task, now: int) ->
     """For a task that gets its node. Returns None if it gets the traffic without a check."""
     if not versions.is_from_compose(service) or versions.has_runs(service):
         return None
-    tasks, ingress = view.tasks_of_service(service.id), view.ingress()
-    if ingress is None or httplabels.HOST not in task.labels:
+    tasks, has_route = view.tasks_of_service(service.id), httplabels.HOST in task.labels
+    if task.stop_first and not has_route:  # nothing would hold the requests of its callers
         return None
     if not canary.has_template(task, service) or not _is_on_trial(service, task, tasks):
         return None
     examples = _list_examples(task, tasks)
     earlier = examples or [other for other in tasks if other.status.ran_at]
     old = max(earlier, key=lambda other: (other.spec_version, other.node_id == task.node_id, other.id), default=None)
-    if old is None:
+    if old is None or (network_id := _choose_network(view, task, old)) is None:
         return None
     pages = list(list_pages(view, service, task, old))
     if task.stop_first and (revision := exemptions.find_deployment(view, service, now)) is not None:
         pages = [with_old_status(page, service, revision) for page in pages]
     check = ResponseCheck(
-        address=find_address(task, ingress.id),
-        old_address=find_address(old if examples else task, ingress.id),
+        address=find_address(task, network_id),
+        old_address=find_address(old if examples else task, network_id),
         pages=pages,
         grace_s=exemptions.choose_grace_s(view, service, now),
     )
-    if not pages or not check.address or not check.old_address:
+    if not (pages if has_route else old.status.listens) or not check.address or not check.old_address:
         return None
     return check if examples else _continue_alone(service, task, check)
+
+
+def _choose_network(view: View, task: Task, old: Task) -> str | None:
+    """Returns the one on which the task's callers reach it."""
+    ingress = view.ingress()
+    ingress_id = None if ingress is None else ingress.id
+    if httplabels.HOST in task.labels:
+        return ingress_id
+    own = (attachment.network_id for attachment in task.networks if attachment.network_id != ingress_id)
+    return next((network_id for network_id in own if find_address(old, network_id)), None)
 
 
 def is_checked(task: Task) -> bool:

@@ -131,6 +131,8 @@ class NetworkApi(Protocol):
 
     async def request_status(self, address: str, request: PageRequest) -> int: ...
 
+    async def request_port(self, container_id: str, address: str, port: int) -> int: ...
+
     async def tcp_listeners(self, container_id: str) -> list[Listener]: ...
 
     async def require_encryption(self, network_ids: Iterable[str]) -> None: ...
@@ -229,6 +231,9 @@ class EngineAdapter:
 
     async def request_status(self, address: str, request: PageRequest) -> int:
         return await self._networks.request_status(address, request)
+
+    async def request_port(self, container_id: str, address: str, port: int) -> int:
+        return await self._networks.request_port(container_id, address, port)
 
     async def tcp_listeners(self, container_id: str) -> list[Listener]:
         return await self._networks.tcp_listeners(container_id)

@@ -30,6 +30,7 @@ from worker.exec.barrier import StartBarrier
 from worker.exec.dependencies import DependencyStore
 from worker.exec.lease import Lease
 from worker.exec.pagecomparison import PageComparison
+from worker.exec.portcomparison import PortComparison
 from worker.exec.responses import PageError
 from worker.exec.step import (
     HEALTHY,
@@ -98,6 +99,10 @@ class TaskEngine(Protocol):
 
     async def request_status(self, address: str, request: PageRequest) -> int:
         """The status with which the task at this address of the ingress network responds to the HTTP proxy."""
+        ...
+
+    async def request_port(self, container_id: str, address: str, port: int) -> int:
+        """The status of `/` at this port, for a request from the container."""
         ...
 
     async def tcp_listeners(self, container_id: str) -> list[Listener]:
@@ -206,7 +211,7 @@ class Controller:
         """The container is not running and will never start."""
         self.has_observed = False
         """The status has been compared with the container since the daemon's start."""
-        self._pages: PageComparison | None = None
+        self._pages: PageComparison | PortComparison | None = None
         barrier.track(task, status)
 
     def update(self, task: Task) -> None:
@@ -228,9 +233,12 @@ class Controller:
         check = self.task.response_check
         if check is None or self.status.state >= TaskState.RUNNING or self._ending.is_set():
             await self._drive()
-            return
-        self._pages = PageComparison(check, self._engine.request_status)
-        async with run_alongside(self._pages.ask_old_version()):
+        elif check.pages:
+            self._pages = PageComparison(check, self._engine.request_status)
+            async with run_alongside(self._pages.ask_old_version()):
+                await self._drive()
+        else:
+            self._pages = PortComparison(check, self._engine.request_port)
             await self._drive()
 
     async def _drive(self) -> None:
@@ -285,13 +293,13 @@ class Controller:
             seen = replace(seen, changes_data=await self._engine.is_changing_data(self.task.id))
         return seen
 
-    async def _find_page_error(self, pages: PageComparison, seen: Observation) -> PageError | None:
+    async def _find_page_error(self, pages: PageComparison | PortComparison, seen: Observation) -> PageError | None:
         """A request to stop the task does not wait for a silent program."""
-        closed_ports = [closed.port for closed in seen.closed]
-        async with (
-            run_alongside(pages.find_error(closed_ports)) as asking,
-            run_alongside(self._ending.wait()) as ending,
-        ):
+        if isinstance(pages, PortComparison):
+            finding = pages.find_error(seen.container_id, seen.listeners)
+        else:
+            finding = pages.find_error([closed.port for closed in seen.closed])
+        async with run_alongside(finding) as asking, run_alongside(self._ending.wait()) as ending:
             await asyncio.wait((asking, ending), return_when=asyncio.FIRST_COMPLETED)
             return asking.result() if asking.done() else None
 

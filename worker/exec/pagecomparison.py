@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 from http import HTTPStatus
 from typing import Final
 
@@ -17,6 +18,28 @@ INTERVAL_S: Final = 0.5
 RequestStatus = Callable[[str, PageRequest], Awaitable[int]]
 
 
+class Pace:
+    """Keeps the rounds of requests `INTERVAL_S` apart."""
+
+    def __init__(self) -> None:
+        self._next_s = 0.0
+
+    async def wait(self) -> None:
+        loop = asyncio.get_running_loop()
+        await asyncio.sleep(self._next_s - loop.time())
+        self._next_s = loop.time() + INTERVAL_S
+
+
+async def ask_until_good(ask: Callable[[], Awaitable[int]]) -> int:
+    """For the old version. One bad response proves nothing. And a node gets its way to other nodes' tasks only together
+    with its first task on their network."""
+    for _ in range(pagestatus.TRIES - 1):
+        if not pagestatus.is_server_error(status := await ask()):
+            return status
+        await asyncio.sleep(RETRY_S)
+    return await ask()
+
+
 class PageComparison:
     """Nothing of it has to survive the daemon: after a restart, the old version is asked again."""
 
@@ -26,7 +49,7 @@ class PageComparison:
         self._old_statuses: dict[int, int] = {}
         """By the page's position."""
         self._has_old_statuses = asyncio.Event()
-        self._next_request_s = 0.0
+        self._pace = Pace()
 
     async def ask_old_version(self) -> None:
         """Runs beside the task's start, so that a slow or hanging old version does not delay a good new one."""
@@ -37,9 +60,7 @@ class PageComparison:
 
     async def find_error(self, closed_ports: Collection[int]) -> PageError | None:
         """Asks the new task. A route with a closed port is left to `worker.exec.readiness`."""
-        loop = asyncio.get_running_loop()
-        await asyncio.sleep(self._next_request_s - loop.time())
-        self._next_request_s = loop.time() + INTERVAL_S
+        await self._pace.wait()
         open_pages = [index for index, page in enumerate(self._check.pages) if page.new.port not in closed_ports]
         return responses.choose_worst(filter(None, await asyncio.gather(*map(self._compare, open_pages))))
 
@@ -56,14 +77,6 @@ class PageComparison:
         return PageError(page.new.url.rstrip("/"), status, old_status) if is_error else None
 
     async def _ask_old_page(self, index: int) -> None:
-        """One bad response proves nothing. And a node without an HTTP proxy gets its way to other nodes' tasks only
-        together with its first routed task."""
-        if recorded := self._check.pages[index].old_status:
-            self._old_statuses[index] = recorded
-            return
-        for tries in range(1, pagestatus.TRIES + 1):
-            status = await self._request_status(self._check.old_address, self._check.pages[index].old)
-            if not pagestatus.is_server_error(status) or tries == pagestatus.TRIES:
-                break
-            await asyncio.sleep(RETRY_S)
-        self._old_statuses[index] = status
+        page = self._check.pages[index]
+        ask = partial(self._request_status, self._check.old_address, page.old)
+        self._old_statuses[index] = page.old_status or await ask_until_good(ask)

@@ -160,7 +160,7 @@ def needs_listeners(task: Task, status: TaskStatus, seen: Observation) -> bool:
         return _may_open_more(task, status) or (seen.health == HEALTHY and status.listens is None)
     if status.state is not TaskState.STARTING:
         return False
-    if task.listen_wait is not None:
+    if task.listen_wait is not None or (task.response_check is not None and not task.response_check.pages):
         return True
     if status.listens:
         return False

@@ -148,7 +148,7 @@ _DEPLOYMENTS: Final = (
     "{url} worked before it, and {n} s after it|port {n}/{name} worked before it, and {n} s after it",
     "{url} is still broken|port {n}/{name} is still broken",
     "failed|rolled back|rolling back|update paused|its rollback failed too|{n}/{n} running|{n}/{n} completed",
-    "it gets no traffic, because {url} gives {...}",
+    "it gets no traffic, because {url} gives {...}|it gets no traffic, because port {n} gives {...}",
     "accepts connections|refuses connections|If that is intended, pass --allow-broken-addresses",
     "{name} was restored, apart from jobs and data|the rest of {name} was restored, apart from jobs and data",
     "{name}: was not restored, because it is still starting|have the new version: {names}|not deployed: {names}",

@@ -30,9 +30,13 @@ def managers_of_0_10_0():
     from manager.overview import status
     from manager.startup import responses
 
+    def choose_network(view, task, old, choose=responses._choose_network):
+        return choose(view, task, old) if "shoal.http.host" in task.labels else None
+
     with (
         mock.patch.object(status, "_is_old_and_running", return_value=False),
         mock.patch.object(responses, "with_old_status", lambda page, *_: page),
+        mock.patch.object(responses, "_choose_network", choose_network),
     ):
         yield
 

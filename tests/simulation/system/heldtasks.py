@@ -142,6 +142,20 @@ async def a_backend_that_does_not_listen_never_replaces_one_that_does(user):
 
 
 @case
+async def a_backend_and_a_published_port_get_no_traffic_while_they_give_a_new_5xx(user):
+    world, web = user.world, replace(WEB, host="", port=8080, calls="api")
+    await start_with(user, web, API)
+    async with record_failures(world, port=web.port) as failures:
+        output = await deploy(user, replace(web, setting=2, fails=visitors.WITH_500), API, status=1)
+        assert "it gets no traffic, because port 80 gives 500" in output, output
+        await deploy(user, web, replace(API, setting=2, starts="", listens="loopback"), status=1)
+        await deploy(user, replace(web, setting=3, fails=visitors.WHILE_WARMING_UP), API)
+    assert failures == []
+    for fails in (visitors.WITH_404, visitors.BY_HANGING):
+        await deploy(user, web, replace(API, setting=3, fails=fails))
+
+
+@case
 async def two_versions_that_need_each_other_fail_and_name_the_flag(user):
     api = replace(API, host="api.example.com", starts="", calls="web", node="w1")
     web = replace(WEB, calls="api")

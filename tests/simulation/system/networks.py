@@ -2,6 +2,7 @@
 
 import base64
 from collections import Counter
+from types import SimpleNamespace
 
 from api.errors import NotFound
 from api.types import usage
@@ -118,13 +119,18 @@ class Networks:
 
         return await pagerequest.follow(request, fetch)
 
+    async def request_port(self, container_id, address, port):
+        status = self._respond(address, SimpleNamespace(port=port), "")
+        return 0 if status == visitors.HANGS else status
+
     def _respond(self, address, request, url):
-        names = {task.name for service in self.routed() for task in service.tasks if task.address == address}
+        services = self.services.values()
+        names = {task.name for service in services for task in service.tasks if task.address == address}
         container = next((found for found in self._world.containers() if found.name in names), None)
         if container is None or not visitors.accepts_at(container, request.port):
             return 502
         if container.env.get("FAILS") == visitors.WITH_500_FOR_VISITORS and not any(
-            task.serving for service in self.routed() for task in service.tasks if task.name == container.name
+            task.serving for service in services for task in service.tasks if task.name == container.name
         ):
             return 200
         is_reachable = container.host is self._host or self._host.network.passes(self._host, container.host)

@@ -12,6 +12,7 @@ from api.types.readiness import (
     NO_RESPONSE,
     NO_SERVER_ERROR,
     ComparedPage,
+    Listener,
     PageRequest,
     PortCheck,
     ResponseCheck,
@@ -24,6 +25,7 @@ from manager.startup.responses import choose_response_check
 from tests.unit.manager import make
 from tests.unit.manager.test_site import view_of
 from worker.exec.pagecomparison import PageComparison
+from worker.exec.portcomparison import PortComparison
 from worker.exec.responses import PageError, is_error, status_while_held
 from worker.exec.step import Observation, Phase, next_step
 
@@ -244,3 +246,28 @@ async def test_a_few_bad_responses_of_the_old_version_do_not_end_the_hold(bad_re
     pages = PageComparison(CHECK, request_status)
     await pages.ask_old_version()
     assert (await pages.find_error([]) is not None) == is_held
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(
+    ("old", "new", "is_held", "requests"),
+    [
+        (200, 500, True, ["new", "old", "new"]),
+        (404, 502, True, ["new", "old", "new"]),
+        (200, 404, False, ["new"]),
+        pytest.param(NO_RESPONSE, NO_RESPONSE, False, ["new"], id="another protocol"),
+        pytest.param(500, 500, False, ["new", "old", "old", "old"], id="a fix during an outage"),
+        pytest.param(502, 502, False, ["new", "old", "old", "old"], id="a port on loopback in both"),
+    ],
+)
+async def test_only_a_new_5xx_holds_a_task_without_a_route(old, new, is_held, requests):
+    sent, listeners = [], [Listener(protocol="tcp", address=address, port=8000) for address in ("0.0.0.0", "::")]
+
+    async def request_port(container_id, address, port):
+        sent.append(address)
+        return old if address == "old" else new
+
+    ports = PortComparison(replace(CHECK, pages=[]), request_port)
+    errors = [await ports.find_error("c1", listeners) for _ in range(2)]
+    assert errors == [PageError("port 8000", new, old) if is_held else None] * 2
+    assert sent == requests

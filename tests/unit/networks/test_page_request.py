@@ -117,3 +117,22 @@ async def test_a_server_of_http2_responds_and_a_closed_port_gives_502():
         server.kill()
         await server.communicate()
     assert await pagerequest.request_status(None, "127.0.0.1", request) == 502
+
+
+@pytest.mark.parametrize(
+    ("response", "expected"),
+    [(b"HTTP/1.1 500 Oops\r\n\r\n", 500), (b"-ERR unknown command\r\n", NO_RESPONSE), (b"", NO_RESPONSE)],
+)
+async def test_a_port_of_unknown_protocol_gets_no_host_header(response, expected):
+    requests = []
+
+    async def serve(reader, writer):
+        with contextlib.closing(writer):
+            requests.append(await reader.readuntil(b"\r\n\r\n"))
+            writer.write(response)
+
+    async with await asyncio.start_server(serve, "127.0.0.1") as server:
+        port = server.sockets[0].getsockname()[1]
+        assert await pagerequest.request_port(None, "127.0.0.1", port) == expected
+    assert requests == [b"GET / HTTP/1.0\r\n\r\n"]
+    assert await pagerequest.request_port(None, "127.0.0.1", port) == 502

@@ -1,4 +1,4 @@
-"""Requests a page straight from a task, as the HTTP proxy would for an anonymous visitor."""
+"""Requests a page straight from a task, as the HTTP proxy would for an anonymous visitor, or as another task would."""
 
 import asyncio
 import socket
@@ -20,6 +20,22 @@ CONNECT_S: Final = 1.5
 async def request_status(namespace: Path, address: str, request: PageRequest) -> int:
     """Connects from the namespace. Returns as `follow`."""
     return await follow(request, partial(_fetch_head, namespace, address, request))
+
+
+async def request_port(namespace: Path, address: str, port: int) -> int:
+    """For a task without a route. Returns the status of `/`: 502 without a connection, as a proxy gives, and
+    `NO_RESPONSE` if the program does not respond in HTTP."""
+    try:
+        streams = await _connect(namespace, address, port)
+    except OSError:  # also a timeout
+        return HTTPStatus.BAD_GATEWAY.value
+    try:
+        async with asyncio.timeout(RESPONSE_S):
+            return (await heads.exchange_bare(streams)).status
+    except OSError, ValueError:
+        return NO_RESPONSE
+    finally:
+        streams[1].transport.abort()
 
 
 async def follow(request: PageRequest, fetch: Callable[[str, str], Awaitable[heads.ResponseHead]]) -> int:
