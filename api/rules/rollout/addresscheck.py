@@ -1,6 +1,7 @@
 """When a deployment tries its addresses, and when their responses decide it. Pure."""
 
 from collections.abc import Collection, Sequence
+from http import HTTPStatus
 from typing import Final
 
 from api.rules.rollout import oldtasks, pagestatus
@@ -8,7 +9,18 @@ from api.rules.rollout.addresses import Address, Certificate
 from api.rules.rollout.decision import Decision
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.returning import choose_returning
-from api.rules.rollout.state import Complete, Fail, LiveButBroken, Question, ServiceState, Stage, Step, Succeed, Wait
+from api.rules.rollout.state import (
+    Complete,
+    DeploymentState,
+    Fail,
+    LiveButBroken,
+    Question,
+    ServiceState,
+    Stage,
+    Step,
+    Succeed,
+    Wait,
+)
 from api.types.progress import Phase
 from api.types.readiness import DATA_QUIET_S, RESPONSE_S
 
@@ -28,18 +40,21 @@ OTHER_START_PERIOD_S: Final = 60.0
 def wait_beside_watch(decision: Decision, pause_s: float, watch_s: float) -> Wait:
     """The addresses are tried from the moment when only the new version has traffic, so that visitors' errors end
     early. A slow response of a working site must not prolong the watch, so none is tried just before its end."""
-    state, then = decision.state, decision.now + pause_s
-    is_live = decision.seen.is_all_sent and all(service.is_live for service in state.services.values())
+    state = decision.state
+    pause_s = min(pause_s, _choose_retry_s(state))
+    then = decision.now + pause_s
+    is_any_held = any(service.is_held for service in state.services.values())
+    if is_any_held and state.pending == {}:  # a hold can outlast the old tasks of the other services
+        state.live_at = None
     live_at = None
-    if is_live and decision.terms.judges_early:
-        live_at = max(
-            [state.live_at or decision.now, *(_find_end_of_old_traffic(decision, name) for name in state.services)]
-        )
+    if _is_change_live(decision) and decision.terms.judges_early:
+        ends = (_find_end_of_old_traffic(decision, name) for name in state.services)
+        live_at = max([state.live_at or decision.now, *ends])
     if live_at != state.live_at:
-        state.live_at = live_at
+        state.live_at, state.streaks = live_at, {}
         state.begin_tries()
     is_due = live_at is not None and then >= max(live_at, state.next_try_at, state.silent_until)
-    is_needed = bool(state.broken) or (watch_s > RESPONSE_S and state.pending != {})
+    is_needed = bool(state.broken) or is_any_held or (watch_s > RESPONSE_S and state.pending != {})
     return Wait(
         pause_s=pause_s,
         reads_all=decision.counts_crashes() and then - state.read_at >= READ_S,
@@ -58,6 +73,20 @@ def wait_for_old_tasks(decision: Decision) -> Wait | Complete:
     state.stage, state.addresses_deadline = Stage.ADDRESSES, now + decision.terms.timeout_s
     state.begin_tries()
     return Complete()
+
+
+def _is_change_live(decision: Decision) -> bool:
+    """A held service is not waited for, because the service that breaks its probe may break the site too."""
+    services = decision.state.services
+    others = [name for name, service in services.items() if not service.is_held]
+    if not decision.seen.is_all_sent or not all(services[name].is_live for name in others):
+        return False
+    return len(others) == len(services) or any(decision.facts[name].is_suspect for name in others)
+
+
+def _choose_retry_s(state: DeploymentState) -> float:
+    is_counting = any(0 < streak < pagestatus.QUICK_TRIES for streak in state.streaks.values())
+    return pagestatus.QUICK_RETRY_S if is_counting else RETRY_S
 
 
 def _find_end_of_old_traffic(decision: Decision, name: str) -> float:
@@ -83,7 +112,24 @@ def _record_addresses(decision: Decision, tried: Sequence[Address]) -> None:
         state.failures[name] = state.failures.get(name, 0) + (not has_passed)
         if state.passes[name] < (PASSES if is_compared else 1):
             pending[name] = address
-    state.pending, state.next_try_at = pending, decision.now + RETRY_S
+    unexplained = [name for name, address in pending.items() if _is_unexplained_500(decision, address)]
+    state.streaks = {name: state.streaks.get(name, 0) + 1 for name in unexplained}
+    state.pending, state.next_try_at = pending, decision.now + _choose_retry_s(state)
+
+
+def _is_unexplained_500(decision: Decision, address: Address) -> bool:
+    """Whether no start, migration or new host name can be the cause, so that the error will not end by itself."""
+    terms = decision.terms
+    if address.status != HTTPStatus.INTERNAL_SERVER_ERROR or not terms.judges_early:
+        return False
+    if not _is_compared(decision, address) or address.name in terms.renamed:
+        return False
+    changed = {name: facts for name, facts in decision.facts.items() if facts.is_suspect}
+    if any(facts.has_data or facts.start_period_s for facts in changed.values()):
+        return False
+    # A new service without a declared port may be a database.
+    servers = (name for name, facts in changed.items() if facts.is_new or not decision.is_worker(name))
+    return all(decision.ask(Question.LISTENS, name) for name in servers)
 
 
 def _is_compared(decision: Decision, address: Address) -> bool:
@@ -157,7 +203,7 @@ def _check_overdue(decision: Decision, address: Address, returning: Collection[s
     state = decision.state
     if state.failures[address.name] < pagestatus.TRIES:
         return False
-    if is_out_of_time(decision):
+    if is_out_of_time(decision) or state.streaks.get(address.name, 0) >= pagestatus.QUICK_TRIES:
         return True
     begins_at = find_start(decision, address)
     for name, service in state.services.items():
@@ -216,7 +262,7 @@ def _may_be_starting(decision: Decision, name: str, address: Address) -> bool:
 
 def wait_for_addresses(decision: Decision) -> Wait:
     state = decision.state
-    pause_s = RETRY_S if state.broken or state.writers else PASS_PAUSE_S if state.pending else 0.0
+    pause_s = _choose_retry_s(state) if state.broken or state.writers else PASS_PAUSE_S if state.pending else 0.0
     reads_all = state.stage is Stage.ADDRESSES and decision.now + pause_s - state.read_at >= READ_S
     return Wait(pause_s=pause_s, reads_all=reads_all and decision.counts_crashes(), tries_addresses=not state.writers)
 

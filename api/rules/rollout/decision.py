@@ -88,6 +88,11 @@ class Decision:
                 names.append(name)
         return names
 
+    def is_worker(self, name: str) -> bool:
+        """Whether nothing suggests that it takes requests."""
+        seen, facts = self.seen.services.get(name), self.facts[name]
+        return seen is not None and facts.may_be_worker and not seen.has_listened
+
     def has_crashed(self, name: str) -> bool:
         service, facts = self.state.services[name], self.facts[name]
         replicas = max(service.most_running, facts.replicas, len(service.crashes))

@@ -14,6 +14,9 @@ NO_CONNECTION_S: Final = 60.0
 """How long an address may give no connection. A program may open its ports one after another."""
 TRIES: Final = 3
 """One bad response proves nothing, so a page counts as broken only after so many in a row."""
+QUICK_TRIES: Final = 10
+"""So many 500s in a row end the tolerance, if nothing in the deployment can still be starting."""
+QUICK_RETRY_S: Final = 0.5
 LOOP: Final = -1
 """In place of a status: the page's redirects do not end."""
 _TURNED_AWAY: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.TOO_MANY_REQUESTS)

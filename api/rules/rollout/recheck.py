@@ -23,15 +23,15 @@ def check_after_restoration(decision: Decision) -> Step:
     state, seen, terms = decision.state, decision.seen, decision.terms
     if state.stage is Stage.RESTORATION:
         restorable = seen.restorable - state.returning
-        # The return of a worker repairs no address, so the time for errors runs on.
-        may_repair = not all(_is_worker(decision, name) for name in state.restorable - restorable)
+        # The return of a worker or a held version repairs no address, so the time for errors runs on.
+        may_repair = not all(_has_had_no_traffic(decision, name) for name in state.restorable - restorable)
         state.since = (
             {} if may_repair else {address.name: find_start(decision, address) for address in decision.state.broken}
         )
         state.stage, state.restorable, state.live_at = Stage.RECHECK, restorable, decision.now
         state.begin_tries()
         oldtasks.begin_wait(state, decision.now)
-        state.writers, state.silent_until = frozenset(), 0.0
+        state.writers, state.silent_until, state.streaks = frozenset(), 0.0, {}
         # An earlier version without a health check may still be starting.
         state.reports_at = decision.now + (pagestatus.ERROR_S if seen.has_restored else 0)
         state.recheck_deadline = max(state.recheck_deadline, state.reports_at)
@@ -56,9 +56,9 @@ def check_after_restoration(decision: Decision) -> Step:
     return wait_for_addresses(decision)
 
 
-def _is_worker(decision: Decision, name: str) -> bool:
-    seen = decision.seen.services.get(name)
-    return seen is not None and decision.facts[name].may_be_worker and not seen.has_listened
+def _has_had_no_traffic(decision: Decision, name: str) -> bool:
+    service = decision.state.services.get(name)
+    return service is not None and (service.is_held or decision.is_worker(name))
 
 
 def _report(decision: Decision, broken: Sequence[Address]) -> Report:

@@ -116,6 +116,8 @@ class ServiceState(msgspec.Struct, kw_only=True):
     needs_watch: bool = False
     """As a worker."""
     watched_since: float | None = None
+    is_held: bool = False
+    """Its new version listens, and has got no traffic, because it fails the readiness probe. The old one serves."""
     is_quiet: bool = False
     """Its data has stopped changing once, so any later write comes from a request."""
 
@@ -148,6 +150,8 @@ class DeploymentState(msgspec.Struct, kw_only=True):
     """By address, its last tries that have passed in a row."""
     failures: dict[str, int] = {}
     """By address, all its failed tries, so that errors which alternate with good responses count too."""
+    streaks: Mapping[str, int] = {}
+    """By address, its last tries in a row that count for `pagestatus.QUICK_TRIES`."""
     since: dict[str, float] = {}
     """For an address whose time for errors does not begin at `live_at`."""
     next_try_at: float = 0.0

@@ -47,6 +47,9 @@ def _record_awaited(decision: Decision, service: ServiceState, facts: Service, s
     elif seen.is_superseded:
         service.fault = Code.SUPERSEDED
     service.phase = Phase.FAILED if service.fault else progress.phase
+    if service.phase not in (Phase.ROLLING_BACK, Phase.FAILED):
+        is_refused = any(task.status.port_check and task.status.listens for task in progress.starting)
+        service.is_held = is_refused and facts.starts_first and not facts.is_new and not service.is_live
     is_monitored = not progress.fresh or now - service.since >= facts.monitor_s
     service.is_finished = service.phase is Phase.FAILED or (service.phase is Phase.DONE and is_monitored)
 

@@ -300,6 +300,16 @@ async def a_500_costs_visitors_under_30_s_whatever_the_interval_of_the_health_ch
 
 
 @case
+async def a_500_without_data_costs_visitors_at_most_15_s(user):
+    web = replace(WEB, order="stop-first", host="", port=8080, check_interval="")
+    await start_with(user, web, WORKER)
+    async with record_failures(user.world, port=web.port) as failures:
+        await deploy(user, replace(web, setting=2, fails=visitors.WITH_500), replace(WORKER, setting=2), status=1)
+    assert len(failures) / 4 <= 15, len(failures)
+    await deploy(user, replace(web, setting=3, fails=visitors.WHILE_WARMING_UP), WORKER)
+
+
+@case
 async def an_old_task_that_stands_by_gets_the_traffic_back(user):
     world = user.world
     await start_with(user, PUBLISHED)

@@ -1,6 +1,7 @@
 """The verdict of a deployment, as a table of what its services and its address do over time."""
 
 from dataclasses import dataclass, field
+from dataclasses import replace as replace_program
 from functools import partial
 from itertools import cycle
 from math import inf
@@ -56,6 +57,8 @@ class Program:
     listens_at: float = 0
     writes_until: float = 0
     old_task_exits_at: float = 0
+    is_held: bool = False
+    """Until it runs or fails."""
     lacks_node: bool = False
     node_is_down: bool = False
     is_awaited: bool = True
@@ -69,7 +72,8 @@ class Program:
         elif self.node_is_down:
             progress = Progress(phase=Phase.DONE, text="", excused={1: "waiting for node w1"})
         elif now < self.runs_at:
-            progress = Progress(phase=Phase.WORKING, text="", starting=[task_of(Listens=False)])
+            task = task_of(Listens=True, PortCheck="closed") if self.is_held else task_of(Listens=False)
+            progress = Progress(phase=Phase.WORKING, text="", starting=[task])
         elif now >= self.crashes_at:
             progress = replace(progress, crashed={"t": task_of(State="failed")})
         progress = replace(progress, old_tasks=int(now < self.old_task_exits_at))
@@ -155,6 +159,7 @@ def after(start_s, status):
 
 
 WEB = {"web": Program()}
+HELD = Program(replace(UPDATED, starts_first=True), runs_at=inf, is_held=True)
 SUCCEEDS, WORKS = [("Succeed",)], ("works",)
 BROKEN = Code.ADDRESS_BROKEN
 ROWS = {
@@ -162,7 +167,37 @@ ROWS = {
     "an unchanged deployment ends at once, also during an outage": Row(
         {"web": Program(Service(), is_awaited=False)}, {}, SUCCEEDS, (0, 0), status=500
     ),
-    "a 500 has 20 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (20, 23), 500, "web"),
+    "a 500 has 5 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (9, 11), 500, "web"),
+    "also beside a changed worker": Row(
+        WEB | {"mail": Program(WORKER)}, WORKED, [("Fail", BROKEN, "mail", "web"), WORKS], (9, 11), 500, "web"
+    ),
+    "a 500 for 4 s passes": Row(WEB, WORKED, SUCCEEDS, (9, 11), until(9, 500)),
+    "a 500 has 20 s beside changed data": Row(
+        WEB | {"db": Program(DATABASE)}, WORKED, SUCCEEDS, (19, 21), until(19, 500)
+    ),
+    "and while a new service does not listen": Row(
+        WEB | {"cache": Program(NEW, listens_at=15)}, WORKED, SUCCEEDS, (17, 19), until(17, 500)
+    ),
+    "and with a renamed host": Row(WEB, WORKED | {"renamed": frozenset({URL})}, SUCCEEDS, (19, 21), until(19, 500)),
+    "a held front end does not delay the return of its backend": Row(
+        {"web": HELD, "api": Program()},
+        WORKED,
+        [("Fail", BROKEN, "api", "web"), WORKS],
+        (14, 18),
+        after(10, 500),
+        "api",
+    ),
+    "nor does its failure begin the time again": Row(
+        {"web": replace_program(HELD, fails_at=55), "api": Program()},
+        WORKED,
+        [("Fail", Code.SERVICE_FAILED), ("Fail", BROKEN, "api"), WORKS],
+        (60, 63),
+        502,
+        "api",
+    ),
+    "a warm-up is held beside a working site": Row(
+        {"web": replace_program(HELD, runs_at=40), "api": Program()}, WORKED, SUCCEEDS, (45, 47)
+    ),
     "a 503 has 60 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (60, 63), 503, "web"),
     "a hang has 60 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (60, 63), 0, "web"),
     "errors that alternate with good responses count": Row(
@@ -251,7 +286,7 @@ ROWS = {
         WORKED,
         [("Fail", Code.SERVICE_FAILED), ("Fail", BROKEN, "api"), WORKS],
         (45, 48),
-        500,
+        404,
         "api",
     ),
     "a crashed worker does not hide a broken site, or delay its return": Row(
@@ -259,7 +294,7 @@ ROWS = {
         WORKED,
         [("Fail", Code.CRASHED, "mail"), ("Fail", BROKEN, "web"), WORKS],
         (20, 23),
-        500,
+        404,
         "web",
     ),
     "a service without a node returns if the site is down": Row(
@@ -275,7 +310,7 @@ ROWS = {
         WORKED,
         [("Fail", Code.ERROR), ("Fail", BROKEN, "web"), WORKS],
         (20, 23),
-        500,
+        404,
         "web",
         first={"error": Reason(Code.ERROR)},
     ),
@@ -283,7 +318,7 @@ ROWS = {
         {"web": Program(runs_at=inf)}, WORKED, [("Fail", Code.SERVICE_FAILED, "web"), WORKS], (600, 602)
     ),
     "a site that no restoration repairs is reported": Row(
-        WEB, WORKED, [("Fail", BROKEN, "web"), ("down",)], (40, 44), 500
+        WEB, WORKED, [("Fail", BROKEN, "web"), ("down",)], (40, 44), 404
     ),
     "a failed fix says that the outage goes on": Row(
         {"web": Program(fails_at=1)}, WAS_DOWN, [("Fail", Code.SERVICE_FAILED), ("still down",)], status=500
