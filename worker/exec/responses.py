@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.rules.rollout import pagestatus
-from api.rules.wording.taskerrors import OLD_VERSION_GIVES
+from api.rules.wording.taskerrors import OLD_VERSION
 from api.types.objects import TaskStatus
 from api.types.readiness import (
     DATA_QUIET_S,
@@ -105,4 +105,4 @@ def _status_after_pass(check: ResponseCheck, status: TaskStatus, now_ns: int) ->
 def _describe_error(error: PageError) -> str:
     result = pagestatus.describe_page(error.status)
     old_result = "no 5xx" if error.old_status == NO_SERVER_ERROR else pagestatus.describe_status(error.old_status)
-    return f"it gets no traffic, because {error.url} gives {result}, {OLD_VERSION_GIVES} {old_result}"
+    return f"it gets no traffic, because {error.url} gives {result}, {OLD_VERSION} gave {old_result} before"

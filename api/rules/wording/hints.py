@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from api.rules.labels import publishing
-from api.rules.wording.taskerrors import INSUFFICIENT_RESOURCES, OLD_VERSION_GIVES, WAITING_FOR_SERVICE
+from api.rules.wording.taskerrors import INSUFFICIENT_RESOURCES, OLD_VERSION, WAITING_FOR_SERVICE
 from api.types.auth import LOGIN_REFUSED
 from api.types.labels import AFTER, BACKUP, DEPLOYED_BY, PORT_CHECK, REPLICATED, STACK_LABEL, STANDBY, VOLUMES
 from api.types.mountsharing import is_local_volume, written_directories
@@ -248,7 +248,7 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     # from nodes
     (
         "Check the label shoal.http.",
-        _make_fixed_hint(f"to run it with that port closed, set the label {PORT_CHECK}=false"),
+        _make_fixed_hint("the label needs the port on which the program listens in its container"),
     ),
     (
         "listens on no port yet",
@@ -257,14 +257,14 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     ("listens on no port yet", _lock_hint),
     ("does not listen on 0.0.0.0", _lock_hint),
     (
-        OLD_VERSION_GIVES,
+        OLD_VERSION,
         _make_fixed_hint(
             "if it needs longer to warm up, set healthcheck.start_period. If the error is intended, or ends only once "
             "the version has traffic, deploy with --allow-broken-addresses"
         ),
     ),
-    (f"gives 503 Service Unavailable, {OLD_VERSION_GIVES}", _lock_hint),
-    (f"gives no response, {OLD_VERSION_GIVES}", _lock_hint),
+    (f"gives 503 Service Unavailable, {OLD_VERSION}", _lock_hint),
+    (f"gives no response, {OLD_VERSION}", _lock_hint),
     ("No such image", _image_hint),
     ("no address here for", _make_fixed_hint("add a constraint for nodes with that address or interface")),
     (

@@ -19,7 +19,8 @@ UNHEALTHY_CONTAINER: Final = "task: dockerexec: unhealthy container"
 NO_SUCH_IMAGE: Final = "No such image"
 OUT_OF_MEMORY: Final = "out of memory"
 LOST: Final = "the container ended while the daemon was away"
-OLD_VERSION_GIVES: Final = "and the old version gives"
+OLD_VERSION: Final = "and the old version"
+"""Follows the error of a page that fails the readiness probe."""
 
 
 class Failure(enum.Enum):

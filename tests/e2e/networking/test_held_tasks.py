@@ -30,7 +30,9 @@ def test_a_node_without_a_proxy_holds_a_broken_version_and_passes_a_good_one() -
 
         def is_held() -> bool:
             assert get(lab, "m1", "shop.test").status == 200
-            return "gives 500 Internal Server Error, and the old version gives 200 OK" in shoald(lab, "status", "shop")
+            return "gives 500 Internal Server Error, and the old version gave 200 OK before" in shoald(
+                lab, "status", "shop"
+            )
 
         until(is_held, what="the held task")
         docker.ok("service", "update", "--detach", "--env-add=STATUS=202", "shop")

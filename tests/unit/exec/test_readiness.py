@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.rules.wording.descriptions import hide_quotation
+from api.rules.wording.hints import hint_for_task
 from api.types.labels import DEPLOYED_BY
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
@@ -64,6 +65,12 @@ def test_a_task_that_stops_first_fails_on_other_ports_unless_it_changes_its_data
     assert status_after(1000, task, listening()).port_check is PortCheck.CLOSED
     migrating = Observation(Phase.RUNNING, "c1", closed=(other,), changes_data=True)
     assert next_step(task, waiting, migrating, 100 * NS).action is Action.PAUSE
+
+
+def test_the_hint_for_a_wrong_port_turns_no_check_off():
+    status = status_after(40, NEW_VERSION, listening("0.0.0.0:80"), HEALTHY)
+    hint = hint_for_task(replace(NEW_VERSION, status=status))
+    assert hint == "the label needs the port on which the program listens in its container"
 
 
 def test_a_start_period_delays_the_failure():
