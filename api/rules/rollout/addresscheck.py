@@ -6,7 +6,7 @@ from typing import Final
 
 from api.rules.rollout import oldtasks, pagestatus
 from api.rules.rollout.addresses import Address, Certificate
-from api.rules.rollout.decision import Decision
+from api.rules.rollout.decision import FIRST_START_S, Decision
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.returning import choose_returning
 from api.rules.rollout.state import (
@@ -145,9 +145,27 @@ def _is_judged(decision: Decision, address: Address) -> bool:
         is_expected = decision.now < (decision.state.live_at or 0.0) + CERTIFICATE_S
         if address.certificate is Certificate.REFUSED or not is_expected:
             return False
-    is_checked = not terms.checked.isdisjoint((address.service, address.redirected_by))
-    is_required = (is_checked or address.name in terms.unrepaired) and decision.state.stage is not Stage.RECHECK
-    return _is_compared(decision, address) or is_required
+    if _is_compared(decision, address) or decision.state.stage is Stage.RECHECK:
+        return _is_compared(decision, address)
+    if address.name in terms.unrepaired or not terms.checked.isdisjoint((address.service, address.redirected_by)):
+        return True
+    return address.name in terms.broken_before and any(
+        _may_be_behind(decision, name, address) for name in decision.facts
+    )
+
+
+def _may_be_behind(decision: Decision, name: str, address: Address) -> bool:
+    """Whether the change of this service may be meant to repair another one's address, as that of an app behind nginx
+    is. Its broken version may have had no port."""
+    facts, seen = decision.facts[name], decision.seen.services.get(name)
+    if not facts.is_suspect or facts.has_route or seen is None:
+        return False
+    return seen.has_listened or name in _list_dependencies(decision, address) or decision.ask(Question.LISTENS, name)
+
+
+def _list_dependencies(decision: Decision, address: Address) -> frozenset[str]:
+    owner = decision.facts.get(address.service)
+    return frozenset() if owner is None else owner.dependencies
 
 
 def find_broken_addresses(decision: Decision) -> Fail | None:
@@ -205,6 +223,8 @@ def _check_overdue(decision: Decision, address: Address, returning: Collection[s
         return False
     if is_out_of_time(decision) or state.streaks.get(address.name, 0) >= pagestatus.QUICK_TRIES:
         return True
+    if address.is_program_error and not _is_compared(decision, address) and _awaits_dependency(decision, address):
+        state.since = {**state.since, address.name: decision.now}
     begins_at = find_start(decision, address)
     for name, service in state.services.items():
         if decision.facts[name].is_suspect and service.started_at is not None:
@@ -223,6 +243,16 @@ def _check_overdue(decision: Decision, address: Address, returning: Collection[s
         state.writers, state.silent_until = frozenset(writers), decision.now + DATA_QUIET_S + DATA_POLL_S
         state.next_try_at = decision.now + DATA_POLL_S
     return not writers
+
+
+def _awaits_dependency(decision: Decision, address: Address) -> bool:
+    """Many programs give 500 while their new database initializes its files. A worker never listens, so this ends."""
+    for name in sorted(_list_dependencies(decision, address) & decision.state.services.keys()):
+        live_at = decision.state.services[name].live_at
+        is_young = decision.facts[name].is_new_server and live_at is not None and decision.now - live_at < FIRST_START_S
+        if is_young and not decision.ask(Question.LISTENS, name):
+            return True
+    return False
 
 
 def _watch_writers(decision: Decision) -> None:
@@ -249,14 +279,12 @@ def _may_be_starting(decision: Decision, name: str, address: Address) -> bool:
     is_given_up = has_failed and name in decision.state.restorable and (facts.is_new or not facts.has_data)
     if not facts.is_suspect or is_given_up:
         return False
+    is_server = seen is not None and seen.has_listened
     if name == address.service:
         is_server = not address.is_program_error
-    elif facts.is_new and not address.is_program_error:
-        # A first deployment has no earlier state to compare with, and all its workers are new.
-        owner = decision.facts.get(address.service)
-        is_server = _is_compared(decision, address) or (owner is not None and name in owner.dependencies)
-    else:
-        is_server = seen is not None and seen.has_listened
+    elif not address.is_program_error:
+        # A first deployment or a fix has no working state that shows which services listen.
+        is_server |= facts.is_new if _is_compared(decision, address) else name in _list_dependencies(decision, address)
     return is_server and not decision.ask(Question.LISTENS, name)
 
 

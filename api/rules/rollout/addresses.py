@@ -87,12 +87,13 @@ def judge_url(response: UrlResponse, service: str, *, was_page: bool) -> Address
 
 
 def judge_task(response: UrlResponse, service: str, status: int) -> Address:
-    """For the direct request behind an access rule. Without the proxy's login a program may give any error, so the
-    response counts only compared with the earlier one."""
+    """For the direct request behind an access rule. Without the proxy's login a program may turn it away with any 4xx,
+    or redirect it for ever."""
     return Address(
         name=response.url + BEHIND_ACCESS_RULE,
         service=service,
         works=not pagestatus.is_server_error(status),
+        has_server_error=pagestatus.is_server_error(status) and status != pagestatus.LOOP,
         state=pagestatus.describe_page(status),
         host=response.host,
         status=status,

@@ -4,15 +4,12 @@ from typing import Final
 
 from api.rules.rollout import oldtasks
 from api.rules.rollout.addresscheck import READ_S, wait_beside_watch, wait_for_old_tasks
-from api.rules.rollout.decision import Decision
+from api.rules.rollout.decision import FIRST_START_S, Decision
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.returning import why_staying
 from api.rules.rollout.state import Fail, Question, Stage, Step
 from api.types.progress import Phase
 
-FIRST_START_S: Final = 60.0
-"""A new service may exit for this long after the deployment's other new services have started. Many programs exit until
-their database accepts connections, and a database without a health check counts as running before it does."""
 WORKER_S: Final = 15.0
 """How long a worker is watched. Only its exit can show that it is broken."""
 WORKERS_MAX_S: Final = FIRST_START_S + 2 * WORKER_S

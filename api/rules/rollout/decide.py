@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from api.rules.rollout.addresscheck import conclude, find_broken_addresses, wait_for_old_tasks
-from api.rules.rollout.crashes import FIRST_START_S, find_crashes, watch_workers
-from api.rules.rollout.decision import Decision, Unanswered
+from api.rules.rollout.crashes import find_crashes, watch_workers
+from api.rules.rollout.decision import FIRST_START_S, Decision, Unanswered
 from api.rules.rollout.recheck import check_after_restoration
 from api.rules.rollout.state import DeploymentState, Observations, Seen, Stage, Step, Terms
 from api.rules.rollout.updates import continue_rollout, find_failed_update, record_progress

@@ -1,12 +1,17 @@
 """What the parts of `decide.py` share: one observation, the questions about it, and the exit of a failure. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
+from typing import Final
 
 from api.rules.rollout.addresses import Address
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.state import Ask, DeploymentState, Fail, Observations, Question, Stage
 from api.types.progress import Phase
 from api.types.takeover import Restoration
+
+FIRST_START_S: Final = 60.0
+"""A new service may exit, or give errors, for this long after the deployment's other new services have started. Many
+programs do until their database accepts connections, and a database without a health check counts as running before."""
 
 
 class Unanswered(Exception):

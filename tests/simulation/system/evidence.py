@@ -129,6 +129,24 @@ async def a_hot_fix_stays_and_is_checked_again(user):
 
 
 @case
+async def a_fix_behind_an_unchanged_front_end_needs_evidence(user):
+    web, broken = replace(WEB, calls="api"), replace(API, fails=visitors.WITH_500)
+    await start_with(user, web, API)
+    await deploy(user, web, broken, options=[ALLOW])
+    assert LIVE_BUT_BROKEN in await deploy(user, web, replace(broken, setting=2), status=1)
+    await deploy(user, web, replace(API, setting=3))
+
+
+@case
+async def a_first_deployment_behind_a_password_needs_evidence(user):
+    await remove_stack(user)
+    output = await deploy(user, replace(BROKEN, is_protected=True), status=1)
+    assert f"{LIVE_BUT_BROKEN}\n{URL} (behind its access rule) gives 500" in output, output
+    await deploy(user, replace(BROKEN, is_protected=True, fails=visitors.WITH_404))
+    await deploy(user, WEB)
+
+
+@case
 async def a_first_deployment_that_was_late_is_checked_when_it_is_repeated(user):
     web = replace(BROKEN, starts=behaviors.SETS_UP)
     await remove_stack(user)

@@ -27,6 +27,7 @@ WITH_DATA = replace(UPDATED, has_data=True)
 DATABASE = replace(WITH_DATA, may_upgrade_files=True)
 WORKED = {"worked": {URL: "web"}, "pages": frozenset({URL}), "checked": frozenset({"web"})}
 WAS_DOWN = {"broken_before": frozenset({URL}), "checked": frozenset({"web"})}
+STAYED_DOWN = {"broken_before": frozenset({URL})}
 
 
 def task_of(**status):
@@ -408,6 +409,20 @@ ROWS = {
         (180, 182),
         until(180, 502),
     ),
+    "its database may initialize behind a 500": Row(
+        {"web": Program(replace(NEW, dependencies=frozenset({"db"}))), "db": Program(NEW, listens_at=50)},
+        {"checked": frozenset({"web"})},
+        SUCCEEDS,
+        (55, 57),
+        until(55, 500),
+    ),
+    "a dependency that never listens excuses a 500 for a minute": Row(
+        {"web": Program(replace(NEW, dependencies=frozenset({"db"}))), "db": Program(NEW, listens_at=inf)},
+        {"checked": frozenset({"web"})},
+        [("LiveButBroken", Code.GIVES_ERROR)],
+        (79, 82),
+        500,
+    ),
     "its errors may end before its writes do": Row(
         {"web": Program(replace(NEW, has_data=True), writes_until=70)},
         {"checked": frozenset({"web"})},
@@ -421,9 +436,17 @@ ROWS = {
     ),
     "a hot fix that works succeeds at once": Row(WEB, WAS_DOWN, SUCCEEDS),
     "a hot fix that does not work stays": Row(WEB, WAS_DOWN, [("LiveButBroken", Code.GIVES_ERROR)], (20, 22), 500),
-    "an outage of an unchanged service fails no other": Row(
-        {"api": Program()}, {"broken_before": frozenset({URL})}, SUCCEEDS, status=500
+    "an outage of an unchanged service fails no worker, and no other route": Row(
+        {"mail": Program(WORKER), "blog": Program(replace(UPDATED, has_route=True))},
+        STAYED_DOWN,
+        SUCCEEDS,
+        (15, 16),
+        500,
     ),
+    "a fix behind an unchanged front end has to work": Row(
+        {"api": Program()}, STAYED_DOWN, [("LiveButBroken", Code.GIVES_ERROR)], (20, 22), 500
+    ),
+    "it may take minutes": Row({"api": Program(listens_at=180)}, STAYED_DOWN, SUCCEEDS, (180, 182), until(180, 502)),
     "a repeated deployment checks again": Row(
         {"web": Program(Service(), is_awaited=False)},
         {"unrepaired": frozenset({URL})},
