@@ -18,6 +18,7 @@ TAKE_PORTS: Final = "shoal.take-ports"
 """The published ports that may take the connections of a host's own program, with commas."""
 OF_NODE: Final = "node.labels."
 LOCALHOST: Final = "127.0.0.1"
+_AS_DESTINATION: Final = {"lo": LOCALHOST, "0.0.0.0": LOCALHOST, "::": "::1"}
 TRIED_PORTS_MAX: Final = 10
 _INTERFACE: Final = re.compile(r"[^\s/:,]{1,15}")
 _RIGHT: Final = f"10.0.0.5, eth1 or {OF_NODE}NAME"
@@ -125,17 +126,19 @@ def resolve_addresses(value: str, of_interface: Callable[[str], Sequence[str]]) 
     return tuple(dict.fromkeys(str(ipaddress.ip_address(address)) for address in addresses))
 
 
-def is_on_localhost(labels: Mapping[str, str], port: int) -> bool:
-    """Whether its label includes 127.0.0.1: as for a service behind a web server of the host, or among all IPv4
-    addresses."""
-    return not {"lo", LOCALHOST, "0.0.0.0"}.isdisjoint(split_words(values_by_port(labels).get(port, "")))
+def list_addresses_to_try(value: str) -> list[str]:
+    """Returns those of a label's addresses at which a manager may reach the port, loopback first. Only a node knows the
+    addresses of its other interfaces."""
+    words = [_AS_DESTINATION.get(word, word) for word in split_words(value)]
+    addresses = [ipaddress.ip_address(word) for word in words if is_address(word)]
+    return [str(address) for address in sorted(addresses, key=lambda address: not address.is_loopback)]
 
 
 def choose_ports_to_try(labels: Mapping[str, str], ports: Iterable[PortConfig]) -> list[int]:
-    """Returns the published ports that a deployment tries. A manager connects to its own address or to 127.0.0.1, so
-    those that open only on other addresses, or on some nodes, are left out."""
+    """Returns the published ports that a deployment tries. Those that open only on some nodes, or on no known address,
+    are left out."""
     if MESH in labels:
         return []
-    on_addresses = values_by_port(labels)
+    values = values_by_port(labels)
     on_mesh = [port.published_port for port in ports if port.protocol == "tcp" and not port.on_host]
-    return [port for port in on_mesh if port not in on_addresses or is_on_localhost(labels, port)][:TRIED_PORTS_MAX]
+    return [port for port in on_mesh if port not in values or list_addresses_to_try(values[port])][:TRIED_PORTS_MAX]

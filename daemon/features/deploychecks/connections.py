@@ -1,7 +1,9 @@
 """The connections with which a deployment tries an address. The caller chooses the peer; no name is resolved."""
 
 import asyncio
+import socket
 import ssl
+from ipaddress import ip_address
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -11,6 +13,18 @@ from base.http.heads import ResponseHead
 
 SLOW_RESPONSE_S: Final = 20.0
 CONNECT_S: Final = 1.5
+
+
+def is_own(address: str) -> bool:
+    """Whether this host has the address. Sends nothing."""
+    if ip_address(address).is_loopback:
+        return True
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+            probe.bind((address, 0))
+    except OSError:
+        return False
+    return True
 
 
 async def accepts_connections(address: str, port: int) -> bool:

@@ -1,7 +1,7 @@
 """Tries a service as a visitor would: its URLs at one of the HTTP proxies, and its published ports."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
@@ -81,9 +81,18 @@ async def probe_ports(swarm: Swarm, service: Service, request: PortRequest) -> l
 def _find_port_addresses(swarm: Swarm, service: Service) -> dict[int, str]:
     if service.endpoint is None:
         return {}
-    labels, address = service.spec.labels, swarm.info().node_addr
-    ports = publishing.choose_ports_to_try(labels, service.endpoint.ports)
-    return {port: publishing.LOCALHOST if publishing.is_on_localhost(labels, port) else address for port in ports}
+    values, own = publishing.values_by_port(service.spec.labels), swarm.info().node_addr
+    of_nodes = {node.status.addr for node in swarm.manager().store.view().all(Node)}
+    ports = publishing.choose_ports_to_try(service.spec.labels, service.endpoint.ports)
+    found = {port: choose_address(values[port], of_nodes) if port in values else own for port in ports}
+    return {port: address for port, address in found.items() if address}
+
+
+def choose_address(value: str, of_nodes: Collection[str]) -> str:
+    """For a port's label. A stack's certificate can write any address there, so only those of this host and of the
+    nodes are tried. Returns an empty string if it has none."""
+    addresses = publishing.list_addresses_to_try(value)
+    return next((address for address in addresses if address in of_nodes or connections.is_own(address)), "")
 
 
 async def _probe_port(address: str, port: int, timeout_s: float) -> PortResponse:

@@ -410,13 +410,14 @@ async def a_published_port_that_refuses_is_rolled_back(user):
 
 
 @case
-async def a_port_on_all_ipv4_addresses_is_checked_like_one_without_an_address(user):
-    web = replace(PUBLISHED, port_address="0.0.0.0")
-    await start_with(user, web)
-    await deploy(user, replace(web, setting=2))
-    output = await deploy(user, replace(web, setting=3, fails=visitors.WITH_500), status=1)
-    assert "port 8080/tcp worked before it" in output, output
-    assert serving_settings(user.world, WEB) == {"2"}
+async def a_port_with_an_address_is_checked_like_one_without(user):
+    for address in ("0.0.0.0", user.world.hosts["w1"].address):
+        web = replace(PUBLISHED, port_address=address, order="stop-first")
+        await start_with(user, web)
+        await deploy(user, replace(web, setting=2))
+        output = await deploy(user, replace(web, setting=3, fails=visitors.WITH_500), status=1)
+        assert "port 8080/tcp worked before it" in output, output
+        assert serving_settings(user.world, WEB) == {"2"}
 
 
 @case

@@ -65,7 +65,7 @@ def test_labels_of_a_node_stand_for_their_values() -> None:
 
 @pytest.mark.parametrize(
     ("value", "is_tried"),
-    [("0.0.0.0", True), ("0.0.0.0,::", True), ("127.0.0.1", True), ("lo", True), ("10.0.0.5", False), ("::", False)],
+    [("0.0.0.0", True), ("0.0.0.0,::", True), ("127.0.0.1", True), ("lo", True), ("10.0.0.5", True), ("eth1", False)],
 )
 def test_a_deployment_tries_the_ports_that_a_manager_reaches(value: str, is_tried: bool) -> None:
     ports = [PortConfig(target_port=80, published_port=8080, protocol="tcp")]

@@ -10,7 +10,7 @@ from api.rules.rollout.addresses import judge_url
 from api.types.httpproxy import HttpListeners
 from api.types.labels import STACK_LABEL
 from api.types.readiness import UrlResponse
-from daemon.features.deploychecks import pages
+from daemon.features.deploychecks import pages, responses
 from tests.unit.manager import make
 from tests.unit.manager.test_local_restarts import view_of
 
@@ -110,3 +110,16 @@ async def test_a_location_and_its_cookies_stay_data(visit):
 async def test_an_error_after_a_redirect_belongs_to_the_service_that_gives_it(visit):
     address, _ = await visit(redirect("/office"), "500")
     assert (address.service, address.redirected_by) == ("shop_weboffice", "web")
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ("::", "::1"),
+        ("192.0.2.7,0.0.0.0", "127.0.0.1"),
+        ("192.0.2.8,192.0.2.7", "192.0.2.7"),
+        pytest.param("192.0.2.8", "", id="no node is known to have it"),
+    ],
+)
+def test_a_port_is_tried_only_at_an_address_of_the_swarm(value, expected):
+    assert responses.choose_address(value, {"192.0.2.7"}) == expected
