@@ -14,7 +14,7 @@ from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, OutOfSequence
 from api.rules.rollout.templates import is_same_template
 from api.types.dataplan import DataRequest, RefusalCode
-from api.types.labels import CANARY, SCHEDULE, STACK_LABEL
+from api.types.labels import CANARY, DEPLOYED_BY, SCHEDULE, STACK_LABEL
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import ServiceUpdated, ServiceView
@@ -28,6 +28,7 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import service_named, services_named, tasks_of
 from cli.swarm.deploy.apply.handover import nodes_that_report
+from cli.swarm.deploy.apply.promoted import check_promotion
 from cli.swarm.deploy.model import ONE_OFF
 from cli.swarm.deploy.plan import dataplan
 from cli.swarm.deploy.progress import read_progress, read_state
@@ -153,6 +154,9 @@ def promote(words: Sequence[str]) -> str:
         service = service_named(client, project.full_name(client, args.service))
         old_tasks = frozenset(task.id for task in tasks_of(client, service.id))
         client.request("POST", f"{service_path(service.id)}/promote")
+        if not args.detach and {DEPLOYED_BY, STACK_LABEL} <= (service.spec.get("Labels") or {}).keys():
+            check_promotion(client, service, old_tasks, args.timeout)
+            return f"promoted {service.spec['Name']}"
         sent = _Sent(service.id, service.spec, old_tasks, replaces_tasks=True)
         return _wait_for_updates(client, {service.spec["Name"]: sent}, args, "promoted")
 

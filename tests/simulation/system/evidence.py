@@ -247,6 +247,22 @@ async def promote_waits_and_the_history_records_a_canary_that_fails_later(user):
 
 
 @case
+async def a_promotion_that_breaks_the_site_is_no_success(user):
+    world, web, api = user.world, replace(WEB, replicas=2, canary=True), replace(API, replicas=2, canary=True)
+    front = replace(WEB, calls="api")
+    for others, service in (((), web), ((front,), api)):
+        await start_with(user, *others, service)
+        await deploy(user, *others, replace(service, setting=2, fails=visitors.WITH_500), options=[ALLOW])
+        command = await world.shoal("promote", service.full_name)
+        assert command.status == 1, command.output
+        assert f"is promoted, but broken\n{URL} gives 50" in command.output, command.output
+        assert (await world.shoal("rollback", STACK)).status == 0
+        assert request(world) == 200
+        await remove_stack(user)
+    await deploy(user, WEB)
+
+
+@case
 async def readers_get_the_reasons_without_a_hidden_part(user):
     await start_with(user, WEB, WORKER)
     for services in ((BROKEN, WORKER), (replace(BROKEN, order="stop-first"), replace(WORKER, setting=2))):

@@ -109,7 +109,7 @@ async def a_broken_canary_gets_no_traffic_and_the_flag_outlasts_the_command(user
     await deploy_unnoticed(user, broken, status=1)
     await deploy(user, broken, options=[ALLOW, "--detach"])
     await world.sleep(60)
-    assert (await world.shoal("promote", web.full_name)).status == 0
+    assert (await world.shoal("promote", "--detach", web.full_name)).status == 0
     await world.sleep(60)
     assert serving_settings(world, web) == {"2"}
     assert await update_state(world) == "completed"

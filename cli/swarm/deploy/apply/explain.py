@@ -36,7 +36,8 @@ WARMS_UP: Final = "If the version only needs longer to warm up, give its health 
 _OF_ADDRESSES: Final = (Code.ADDRESS_BROKEN, Code.RENAMED_BROKEN, Code.GIVES_ERROR)
 
 
-def explain(client: Client, driver: Driver, reasons: Sequence[Reason]) -> list[Line]:
+def explain(client: Client, driver: Driver, reasons: Sequence[Reason], *, has_flags: bool = True) -> list[Line]:
+    """`has_flags`: the command takes those of a deployment."""
     rollout, facts = driver.rollout, driver.state.terms.services
     lines: list[Line] = []
     last: list[Line] = []
@@ -55,7 +56,8 @@ def explain(client: Client, driver: Driver, reasons: Sequence[Reason]) -> list[L
         # Behind nginx, the cause is in the log of a changed service without an address. A worker's explains nothing.
         called = {name for name, seen in rollout.seen.items() if seen.has_listened or facts[name].is_new}
         lines += _describe_output(client, owners | {name for name in called if facts[name].is_suspect})
-        lines.append(Line(f"If that is intended, pass {ALLOW_BROKEN}"))
+        if has_flags:
+            lines.append(Line(f"If that is intended, pass {ALLOW_BROKEN}"))
         if any(address.has_server_error for address in driver.state.broken):
             lines.append(Line(WARMS_UP))
     for service in rollout.waiting:
