@@ -1,28 +1,16 @@
 """When a deployment tries its addresses, and when their responses decide it. Pure."""
 
-from collections.abc import Collection, Sequence
-from http import HTTPStatus
+from collections.abc import Sequence
 from typing import Final
 
 from api.rules.rollout import oldtasks, pagestatus
 from api.rules.rollout.addresses import Address, Certificate
-from api.rules.rollout.decision import FIRST_START_S, Decision
+from api.rules.rollout.decision import Decision
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.returning import choose_returning
-from api.rules.rollout.state import (
-    Complete,
-    DeploymentState,
-    Fail,
-    LiveButBroken,
-    Question,
-    ServiceState,
-    Stage,
-    Step,
-    Succeed,
-    Wait,
-)
-from api.types.progress import Phase
-from api.types.readiness import DATA_QUIET_S, RESPONSE_S
+from api.rules.rollout.state import Complete, DeploymentState, Fail, LiveButBroken, Question, Stage, Step, Succeed, Wait
+from api.rules.rollout.tolerance import check_overdue, find_start, is_unexplained_500, may_be_starting, watch_writers
+from api.types.readiness import RESPONSE_S
 
 READ_S: Final = 0.5
 """Between two observations of a finished service, for its crashes."""
@@ -30,11 +18,8 @@ PASSES: Final = 3
 """In a row, for an address that worked. A single good response may come from an old task that is just leaving."""
 PASS_PAUSE_S: Final = 0.15
 RETRY_S: Final = 1.0
-DATA_POLL_S: Final = 5.0
 CERTIFICATE_S: Final = 15.0
 """Most orders of a certificate take less."""
-OTHER_START_PERIOD_S: Final = 60.0
-"""A database often has a `start_period` of many minutes, which must not keep another service's broken version live."""
 
 
 def wait_beside_watch(decision: Decision, pause_s: float, watch_s: float) -> Wait:
@@ -106,34 +91,15 @@ def _record_addresses(decision: Decision, tried: Sequence[Address]) -> None:
     for address in tried:
         if (state.pending is not None and address.name not in state.pending) or not _is_judged(decision, address):
             continue
-        name, is_compared = address.name, _is_compared(decision, address)
+        name, is_compared = address.name, decision.is_compared(address)
         has_passed = address.works if is_compared else not address.has_server_error
         state.passes[name] = state.passes.get(name, 0) + 1 if has_passed else 0
         state.failures[name] = state.failures.get(name, 0) + (not has_passed)
         if state.passes[name] < (PASSES if is_compared else 1):
             pending[name] = address
-    unexplained = [name for name, address in pending.items() if _is_unexplained_500(decision, address)]
+    unexplained = [name for name, address in pending.items() if is_unexplained_500(decision, address)]
     state.streaks = {name: state.streaks.get(name, 0) + 1 for name in unexplained}
     state.pending, state.next_try_at = pending, decision.now + _choose_retry_s(state)
-
-
-def _is_unexplained_500(decision: Decision, address: Address) -> bool:
-    """Whether no start, migration or new host name can be the cause, so that the error will not end by itself."""
-    terms = decision.terms
-    if address.status != HTTPStatus.INTERNAL_SERVER_ERROR or not terms.judges_early:
-        return False
-    if not _is_compared(decision, address) or address.name in terms.renamed:
-        return False
-    changed = {name: facts for name, facts in decision.facts.items() if facts.is_suspect}
-    if any(facts.has_data or facts.start_period_s for facts in changed.values()):
-        return False
-    # A new service without a declared port may be a database.
-    servers = (name for name, facts in changed.items() if facts.is_new or not decision.is_worker(name))
-    return all(decision.ask(Question.LISTENS, name) for name in servers)
-
-
-def _is_compared(decision: Decision, address: Address) -> bool:
-    return address.name in decision.terms.worked
 
 
 def _is_judged(decision: Decision, address: Address) -> bool:
@@ -145,8 +111,8 @@ def _is_judged(decision: Decision, address: Address) -> bool:
         is_expected = decision.now < (decision.state.live_at or 0.0) + CERTIFICATE_S
         if address.certificate is Certificate.REFUSED or not is_expected:
             return False
-    if _is_compared(decision, address) or decision.state.stage is Stage.RECHECK:
-        return _is_compared(decision, address)
+    if decision.is_compared(address) or decision.state.stage is Stage.RECHECK:
+        return decision.is_compared(address)
     if address.name in terms.unrepaired or not terms.checked.isdisjoint((address.service, address.redirected_by)):
         return True
     return address.name in terms.broken_before and any(
@@ -160,23 +126,18 @@ def _may_be_behind(decision: Decision, name: str, address: Address) -> bool:
     facts, seen = decision.facts[name], decision.seen.services.get(name)
     if not facts.is_suspect or facts.has_route or seen is None:
         return False
-    return seen.has_listened or name in _list_dependencies(decision, address) or decision.ask(Question.LISTENS, name)
-
-
-def _list_dependencies(decision: Decision, address: Address) -> frozenset[str]:
-    owner = decision.facts.get(address.service)
-    return frozenset() if owner is None else owner.dependencies
+    return seen.has_listened or name in decision.list_dependencies(address) or decision.ask(Question.LISTENS, name)
 
 
 def find_broken_addresses(decision: Decision) -> Fail | None:
     """Fails once an address that worked has had its time."""
-    _watch_writers(decision)
+    watch_writers(decision)
     if decision.seen.addresses is None or decision.state.live_at is None:
         return None
     _record_addresses(decision, decision.seen.addresses)
-    broken = [address for address in decision.state.broken if _is_compared(decision, address)]
+    broken = [address for address in decision.state.broken if decision.is_compared(address)]
     returning = choose_returning(decision.terms, decision.state.restorable, list_owners(decision, broken))
-    overdue = next((address for address in broken if _check_overdue(decision, address, returning)), None)
+    overdue = next((address for address in broken if check_overdue(decision, address, returning)), None)
     if overdue is None or (decision.state.stage is Stage.RECHECK and not returning):
         return None
     seconds = f"{decision.now - find_start(decision, overdue):.0f}"
@@ -191,7 +152,7 @@ def find_broken_addresses(decision: Decision) -> Fail | None:
     for name in sorted(decision.state.restorable & decision.facts.keys()):
         has_earlier_data = decision.facts[name].has_data and not decision.facts[name].is_new
         if has_earlier_data and (
-            name in migrating or _may_be_starting(decision, name, overdue) or decision.is_changing_data(name)
+            name in migrating or may_be_starting(decision, name, overdue) or decision.is_changing_data(name)
         ):
             spared.append(name)
     if decision.state.stage is Stage.RECHECK and returning.issubset(spared):
@@ -202,90 +163,6 @@ def find_broken_addresses(decision: Decision) -> Fail | None:
 def list_owners(decision: Decision, broken: Sequence[Address]) -> set[str]:
     earlier = {decision.terms.worked[address.name] for address in broken if not address.redirected_by}
     return earlier | {address.service for address in broken}
-
-
-def find_start(decision: Decision, address: Address) -> float:
-    return decision.state.since.get(address.name, decision.state.live_at or 0.0)
-
-
-def is_out_of_time(decision: Decision) -> bool:
-    state = decision.state
-    if state.stage is Stage.RECHECK:
-        return decision.now > state.recheck_deadline
-    return state.stage is Stage.ADDRESSES and decision.now > state.addresses_deadline
-
-
-def _check_overdue(decision: Decision, address: Address, returning: Collection[str] = ()) -> bool:
-    """Returns whether nothing excuses the errors of a broken address any more. If only writes do, the requests pause.
-    One bad response proves nothing."""
-    state = decision.state
-    if state.failures[address.name] < pagestatus.TRIES:
-        return False
-    if is_out_of_time(decision) or state.streaks.get(address.name, 0) >= pagestatus.QUICK_TRIES:
-        return True
-    if address.is_program_error and not _is_compared(decision, address) and _awaits_dependency(decision, address):
-        state.since = {**state.since, address.name: decision.now}
-    begins_at = find_start(decision, address)
-    for name, service in state.services.items():
-        if decision.facts[name].is_suspect and service.started_at is not None:
-            limit_s = float("inf") if name == address.service else OTHER_START_PERIOD_S
-            begins_at = max(begins_at, service.started_at + min(decision.facts[name].start_period_s, limit_s))
-    if decision.now < begins_at + pagestatus.tolerance_s(address.status):
-        return False
-    if any(_may_be_starting(decision, name, address) for name in decision.facts):
-        return False
-    # Another service's writes do not explain the address. They delay only a restoration of nothing else.
-    writers = [address.service] if decision.is_changing_data(address.service) else []
-    if not writers and returning and all(map(decision.is_changing_data, returning)):
-        writers = list(returning)
-    if writers and address.is_program_error:
-        # A program that responds may write a session for each request, also for those of this check.
-        state.writers, state.silent_until = frozenset(writers), decision.now + DATA_QUIET_S + DATA_POLL_S
-        state.next_try_at = decision.now + DATA_POLL_S
-    return not writers
-
-
-def _awaits_dependency(decision: Decision, address: Address) -> bool:
-    """Many programs give 500 while their new database initializes its files. A worker never listens, so this ends."""
-    for name in sorted(_list_dependencies(decision, address) & decision.state.services.keys()):
-        live_at = decision.state.services[name].live_at
-        is_young = decision.facts[name].is_new_server and live_at is not None and decision.now - live_at < FIRST_START_S
-        if is_young and not decision.ask(Question.LISTENS, name):
-            return True
-    return False
-
-
-def _watch_writers(decision: Decision) -> None:
-    state = decision.state
-    if not state.writers or decision.now < state.next_try_at:
-        return
-    stopped = [name for name in state.writers if not decision.is_changing_data(name)]
-    for name in stopped:
-        state.services.setdefault(name, ServiceState(sent_at=decision.now, since=decision.now)).is_quiet = True
-    if stopped or decision.now >= state.silent_until or is_out_of_time(decision):
-        state.writers, state.silent_until = frozenset(), 0.0
-    else:
-        state.next_try_at = decision.now + DATA_POLL_S
-
-
-def _may_be_starting(decision: Decision, name: str, address: Address) -> bool:
-    """Without a health check a task runs from its first moment, but its program may migrate for minutes. A worker
-    never opens a port, so only a service that is expected to listen counts."""
-    facts, seen = decision.facts[name], decision.seen.services.get(name)
-    has_failed = name in decision.list_in_phase(Phase.FAILED) or (
-        name in decision.state.services and decision.has_crashed(name)
-    )
-    # A version that has failed is not waited for, unless it may be recovering or migrating its data.
-    is_given_up = has_failed and name in decision.state.restorable and (facts.is_new or not facts.has_data)
-    if not facts.is_suspect or is_given_up:
-        return False
-    is_server = seen is not None and seen.has_listened
-    if name == address.service:
-        is_server = not address.is_program_error
-    elif not address.is_program_error:
-        # A first deployment or a fix has no working state that shows which services listen.
-        is_server |= facts.is_new if _is_compared(decision, address) else name in _list_dependencies(decision, address)
-    return is_server and not decision.ask(Question.LISTENS, name)
 
 
 def wait_for_addresses(decision: Decision) -> Wait:
@@ -299,10 +176,10 @@ def conclude(decision: Decision) -> Step:
     pending, broken = decision.state.pending, decision.state.broken
     if pending is None and not decision.terms.tries_addresses:
         pending = {}
-    if pending is None or len(broken) < len(pending) or any(_is_compared(decision, address) for address in broken):
+    if pending is None or len(broken) < len(pending) or any(decision.is_compared(address) for address in broken):
         return wait_for_addresses(decision)
     # Only a response of this moment shows that an address is still broken.
-    if broken and (decision.seen.addresses is None or not all(_check_overdue(decision, address) for address in broken)):
+    if broken and (decision.seen.addresses is None or not all(check_overdue(decision, address) for address in broken)):
         return wait_for_addresses(decision)
     if decision.counts_crashes() and not decision.seen.has_read_all:
         return Wait(reads_all=True, tries_addresses=bool(broken))

@@ -4,7 +4,8 @@ Success needs evidence: the changed services run, none crashes, and the addresse
 single service has come, and the managers' rollback of a failed update is an observation here. The client and the leader
 run the same loop around this function (`cli.swarm.deploy.apply.driver`).
 
-Its parts are `updates.py`, `crashes.py`, `addresscheck.py` and `recheck.py`, in the order of the stages.
+Its parts are `updates.py`, `crashes.py`, `addresscheck.py` and `recheck.py`, in the order of the stages. They
+share `decision.py`. `tolerance.py` has the rules for the errors of an address.
 """
 
 from collections.abc import Mapping

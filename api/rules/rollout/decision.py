@@ -98,6 +98,13 @@ class Decision:
         seen, facts = self.seen.services.get(name), self.facts[name]
         return seen is not None and facts.may_be_worker and not seen.has_listened
 
+    def is_compared(self, address: Address) -> bool:
+        return address.name in self.terms.worked
+
+    def list_dependencies(self, address: Address) -> frozenset[str]:
+        owner = self.facts.get(address.service)
+        return frozenset() if owner is None else owner.dependencies
+
     def has_crashed(self, name: str) -> bool:
         service, facts = self.state.services[name], self.facts[name]
         replicas = max(service.most_running, facts.replicas, len(service.crashes))

@@ -3,19 +3,13 @@
 from collections.abc import Sequence
 
 from api.rules.rollout import oldtasks, pagestatus
-from api.rules.rollout.addresscheck import (
-    RETRY_S,
-    find_broken_addresses,
-    find_start,
-    is_out_of_time,
-    list_owners,
-    wait_for_addresses,
-)
+from api.rules.rollout.addresscheck import RETRY_S, find_broken_addresses, list_owners, wait_for_addresses
 from api.rules.rollout.addresses import Address
 from api.rules.rollout.decision import Decision
 from api.rules.rollout.reasons import Code
 from api.rules.rollout.returning import choose_returning, why_staying
 from api.rules.rollout.state import Report, Stage, Step, Wait
+from api.rules.rollout.tolerance import find_start, is_out_of_time
 
 
 def check_after_restoration(decision: Decision) -> Step:
