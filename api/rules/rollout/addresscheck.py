@@ -8,7 +8,7 @@ from api.rules.rollout.addresses import Address, Certificate
 from api.rules.rollout.decision import Decision
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.returning import choose_returning
-from api.rules.rollout.state import Complete, DeploymentState, Fail, LiveButBroken, Question, Stage, Step, Succeed, Wait
+from api.rules.rollout.state import Complete, Fail, LiveButBroken, Question, Stage, Step, Succeed, Wait
 from api.rules.rollout.tolerance import check_overdue, find_start, is_unexplained_500, may_be_starting, watch_writers
 from api.types.readiness import RESPONSE_S
 
@@ -24,9 +24,11 @@ CERTIFICATE_S: Final = 15.0
 
 def wait_beside_watch(decision: Decision, pause_s: float, watch_s: float) -> Wait:
     """The addresses are tried from the moment when only the new version has traffic, so that visitors' errors end
-    early. A slow response of a working site must not prolong the watch, so none is tried just before its end."""
+    early. A slow response of a working site must not prolong the watch, so if all changes have passed a probe, none is
+    tried just before its end."""
     state = decision.state
-    pause_s = min(pause_s, _choose_retry_s(state))
+    if state.streaks:
+        pause_s = min(pause_s, max(_choose_retry_s(decision), PASS_PAUSE_S))
     then = decision.now + pause_s
     is_any_held = any(service.is_held for service in state.services.values())
     if is_any_held and state.pending == {}:  # a hold can outlast the old tasks of the other services
@@ -39,7 +41,8 @@ def wait_beside_watch(decision: Decision, pause_s: float, watch_s: float) -> Wai
         state.live_at, state.streaks = live_at, {}
         state.begin_tries()
     is_due = live_at is not None and then >= max(live_at, state.next_try_at, state.silent_until)
-    is_needed = bool(state.broken) or is_any_held or (watch_s > RESPONSE_S and state.pending != {})
+    has_time = watch_s > RESPONSE_S or any(_is_unprobed(decision, name) for name in state.services)
+    is_needed = bool(state.broken) or is_any_held or (has_time and state.pending != {})
     return Wait(
         pause_s=pause_s,
         reads_all=decision.counts_crashes() and then - state.read_at >= READ_S,
@@ -69,9 +72,17 @@ def _is_change_live(decision: Decision) -> bool:
     return len(others) == len(services) or any(decision.facts[name].is_suspect for name in others)
 
 
-def _choose_retry_s(state: DeploymentState) -> float:
-    is_counting = any(0 < streak < pagestatus.QUICK_TRIES for streak in state.streaks.values())
-    return pagestatus.QUICK_RETRY_S if is_counting else RETRY_S
+def _choose_retry_s(decision: Decision) -> float:
+    """The pace of a streak counts from its first try, so that a distant client's round trips do not add to it."""
+    counting = [times for times in decision.state.streaks.values() if len(times) < pagestatus.QUICK_TRIES]
+    due = [times[0] + len(times) * pagestatus.QUICK_RETRY_S for times in counting]
+    return min(max(max(due) - decision.now, 0.0), RETRY_S) if due else RETRY_S
+
+
+def _is_unprobed(decision: Decision, name: str) -> bool:
+    """Whether its new version takes requests without having passed a readiness probe."""
+    facts = decision.facts[name]
+    return facts.is_suspect and not (facts.has_route or facts.starts_first or decision.is_worker(name))
 
 
 def _find_end_of_old_traffic(decision: Decision, name: str) -> float:
@@ -98,8 +109,8 @@ def _record_addresses(decision: Decision, tried: Sequence[Address]) -> None:
         if state.passes[name] < (PASSES if is_compared else 1):
             pending[name] = address
     unexplained = [name for name, address in pending.items() if is_unexplained_500(decision, address)]
-    state.streaks = {name: state.streaks.get(name, 0) + 1 for name in unexplained}
-    state.pending, state.next_try_at = pending, decision.now + _choose_retry_s(state)
+    state.streaks = {name: (*state.streaks.get(name, ()), decision.now) for name in unexplained}
+    state.pending, state.next_try_at = pending, decision.now + _choose_retry_s(decision)
 
 
 def _is_judged(decision: Decision, address: Address) -> bool:
@@ -167,7 +178,7 @@ def list_owners(decision: Decision, broken: Sequence[Address]) -> set[str]:
 
 def wait_for_addresses(decision: Decision) -> Wait:
     state = decision.state
-    pause_s = _choose_retry_s(state) if state.broken or state.writers else PASS_PAUSE_S if state.pending else 0.0
+    pause_s = _choose_retry_s(decision) if state.broken or state.writers else PASS_PAUSE_S if state.pending else 0.0
     reads_all = state.stage is Stage.ADDRESSES and decision.now + pause_s - state.read_at >= READ_S
     return Wait(pause_s=pause_s, reads_all=reads_all and decision.counts_crashes(), tries_addresses=not state.writers)
 

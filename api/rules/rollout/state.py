@@ -150,8 +150,8 @@ class DeploymentState(msgspec.Struct, kw_only=True):
     """By address, its last tries that have passed in a row."""
     failures: dict[str, int] = {}
     """By address, all its failed tries, so that errors which alternate with good responses count too."""
-    streaks: Mapping[str, int] = {}
-    """By address, its last tries in a row that count for `pagestatus.QUICK_TRIES`."""
+    streaks: Mapping[str, Sequence[float]] = {}
+    """By address, the times of its last tries in a row that count for `pagestatus.QUICK_TRIES`."""
     since: dict[str, float] = {}
     """For an address whose time for errors does not begin at `live_at`."""
     next_try_at: float = 0.0

@@ -20,9 +20,11 @@ def check_overdue(decision: Decision, address: Address, returning: Collection[st
     """Returns whether nothing excuses the errors of a broken address any more. If only writes do, the requests pause.
     One bad response proves nothing."""
     state = decision.state
+    if len(state.streaks.get(address.name, ())) >= pagestatus.QUICK_TRIES:
+        return True
     if state.failures[address.name] < pagestatus.TRIES:
         return False
-    if is_out_of_time(decision) or state.streaks.get(address.name, 0) >= pagestatus.QUICK_TRIES:
+    if is_out_of_time(decision):
         return True
     if address.is_program_error and not decision.is_compared(address) and _awaits_dependency(decision, address):
         state.since = {**state.since, address.name: decision.now}

@@ -168,11 +168,19 @@ ROWS = {
     "an unchanged deployment ends at once, also during an outage": Row(
         {"web": Program(Service(), is_awaited=False)}, {}, SUCCEEDS, (0, 0), status=500
     ),
-    "a 500 has 5 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (9, 11), 500, "web"),
-    "also beside a changed worker": Row(
-        WEB | {"mail": Program(WORKER)}, WORKED, [("Fail", BROKEN, "mail", "web"), WORKS], (9, 11), 500, "web"
+    "a 500 has 5 s": Row(WEB, WORKED, [("Fail", BROKEN, "web"), WORKS], (4.5, 6), 500, "web"),
+    "they follow the watch of a version that has passed its probe": Row(
+        {"web": Program(replace(UPDATED, has_route=True))},
+        WORKED,
+        [("Fail", BROKEN, "web"), WORKS],
+        (9, 11),
+        500,
+        "web",
     ),
-    "a 500 for 4 s passes": Row(WEB, WORKED, SUCCEEDS, (9, 11), until(9, 500)),
+    "also beside a changed worker": Row(
+        WEB | {"mail": Program(WORKER)}, WORKED, [("Fail", BROKEN, "mail", "web"), WORKS], (4.5, 6), 500, "web"
+    ),
+    "a 500 for 4 s passes": Row(WEB, WORKED, SUCCEEDS, (5, 6), until(4, 500)),
     "a 500 has 20 s beside changed data": Row(
         WEB | {"db": Program(DATABASE)}, WORKED, SUCCEEDS, (19, 21), until(19, 500)
     ),
