@@ -29,6 +29,7 @@ WORKS = "\nthe addresses of shop work\n"
 STORE = Service("store", "db", volume="data", dataset="store", starts=behaviors.QUICKLY, setting=1)
 CRASHED = "a task of the new version has crashed"
 ALLOW = "--allow-broken-addresses"
+UNPROBED_500 = visitors.WITH_500_FOR_VISITORS
 CASES = {}
 
 
@@ -247,7 +248,7 @@ async def a_crash_ends_the_wait_for_an_address(user):
     await start_with(user, web)
     kill_later(user, web, 8)
     with took(user.world, 8, 25):
-        output = await deploy(user, replace(web, setting=2, fails=visitors.WITH_500), status=1)
+        output = await deploy(user, replace(web, setting=2, fails=UNPROBED_500), status=1)
     assert CRASHED in output, output
     assert output.endswith(WORKS), output
 
@@ -256,7 +257,7 @@ async def a_crash_ends_the_wait_for_an_address(user):
 async def a_crash_does_not_keep_a_broken_site_from_returning(user):
     web = replace(WEB_WITH_DATA, check_interval="")
     await start_with(user, web, WORKER)
-    broken = replace(web, setting=2, build=2, fails=visitors.WITH_500)
+    broken = replace(web, setting=2, build=2, fails=UNPROBED_500)
     output = await deploy(user, broken, replace(WORKER, setting=2, fails=visitors.AFTER_12_S), status=1)
     assert CRASHED in output, output
     assert output.endswith(WORKS), output
@@ -273,7 +274,7 @@ async def a_crash_does_not_keep_a_broken_site_from_returning(user):
 async def a_site_that_gives_500_is_rolled_back(user):
     world = user.world
     await start_with(user, WEB_WITH_DATA, WORKER)
-    broken = replace(WEB_WITH_DATA, setting=2, fails=visitors.WITH_500)
+    broken = replace(WEB_WITH_DATA, setting=2, fails=UNPROBED_500)
     output = await deploy(user, broken, replace(WORKER, setting=2), status=1)
     assert f"{URL} worked before it" in output, output
     assert output.index(f"{URL} worked before it") < output.index("restoring shop_web, shop_worker"), output
@@ -295,7 +296,7 @@ async def a_500_costs_visitors_under_30_s_whatever_the_interval_of_the_health_ch
     for web in (WEB_WITH_DATA, replace(WEB_WITH_DATA, check_interval="")):
         await start_with(user, web)
         async with record_failures(world) as failures:
-            await deploy(user, replace(web, fails=visitors.WITH_500), status=1)
+            await deploy(user, replace(web, fails=UNPROBED_500), status=1)
         assert 20 < len(failures) / 4 < 30, len(failures)
 
 
@@ -315,7 +316,7 @@ async def an_old_task_that_stands_by_gets_the_traffic_back(user):
     await start_with(user, PUBLISHED)
     (old,) = world.containers(WEB.full_name)
     async with record_failures(world, port=PUBLISHED.port) as failures:
-        await deploy(user, replace(PUBLISHED, fails=visitors.WITH_500), status=1)
+        await deploy(user, replace(PUBLISHED, fails=UNPROBED_500), status=1)
         await world.sleep(5)
     assert len(failures) / 4 < 30, len(failures)
     assert world.containers(WEB.full_name) == [old]
@@ -323,8 +324,9 @@ async def an_old_task_that_stands_by_gets_the_traffic_back(user):
 
 @case
 async def a_warm_up_with_errors_needs_a_start_period(user):
-    await start_with(user, WEB_WITH_DATA)
-    slow = replace(WEB_WITH_DATA, fails=visitors.FOR_45_S)
+    web = replace(WEB_WITH_DATA, host="", port=8080)
+    await start_with(user, web)
+    slow = replace(web, fails=visitors.FOR_45_S)
     assert "give its health check a start_period" in await deploy(user, slow, status=1)
     await deploy(user, replace(slow, start_period="30s"))
 
@@ -334,9 +336,7 @@ async def a_backend_with_data_returns_unless_it_has_another_image(user):
     world, web = user.world, replace(WEB, calls="api", check_interval="1s")
     api = replace(API, volume="uploads")
     await start_with(user, web, api, STORE)
-    output = await deploy(
-        user, web, replace(api, fails=visitors.WITH_500), replace(STORE, build=2, setting=2), status=1
-    )
+    output = await deploy(user, web, replace(api, fails=UNPROBED_500), replace(STORE, build=2, setting=2), status=1)
     assert "have the new version: shop_store" in output, output
     assert output.endswith(WORKS), output
     assert serving_settings(world, STORE) == {"2"}
@@ -361,7 +361,7 @@ async def a_site_that_gives_500_is_restored_while_a_host_stays_down(user):
     await start_with(user, web, WORKER, cache)
     lastingfaults.lose_host_of_cache(user)
     await world.sleep(lastingfaults.NOTICED_S)
-    broken = replace(web, setting=2, fails=visitors.WITH_500_FOR_VISITORS)
+    broken = replace(web, setting=2, fails=UNPROBED_500)
     await deploy(user, broken, replace(WORKER, setting=2), cache, options=["--atomic"], status=1)
     assert request(world) == 200
     assert serving_settings(world, WORKER) == {"1"}
@@ -373,7 +373,7 @@ async def a_site_that_gives_500_is_restored_while_a_host_stays_down(user):
 async def a_changed_backend_that_breaks_an_unchanged_site_is_rolled_back(user):
     web = replace(WEB, calls="api", depends_on=("api",))
     await start_with(user, web, API)
-    output = await deploy(user, web, replace(API, setting=2, fails=visitors.WITH_500), status=1)
+    output = await deploy(user, web, replace(API, setting=2, fails=UNPROBED_500), status=1)
     assert "shop_api: rolled back" in output, output
     assert request(user.world) == 200
 
@@ -451,7 +451,7 @@ async def a_published_port_gets_no_early_connection_and_no_500_while_a_host_stay
     async with record_failures(world, port=web.port) as failures:
         await deploy(user, replace(web, setting=2, listens="late"), cache)
     assert failures == []
-    output = await deploy(user, replace(web, setting=3, fails=visitors.WITH_500), cache, status=1)
+    output = await deploy(user, replace(web, setting=3, fails=UNPROBED_500), cache, status=1)
     assert "port 8080/tcp worked before it" in output, output
     assert serving_settings(world, WEB) == {"2"}
 
@@ -492,7 +492,7 @@ async def the_start_period_of_a_database_extends_the_wait_by_a_minute_at_most(us
     store = Service("store", "db", volume="data", dataset="store", starts=behaviors.QUICKLY, start_period="10m")
     await start_with(user, WEB_WITH_DATA, store)
     async with record_failures(world) as failures:
-        await deploy(user, replace(WEB_WITH_DATA, fails=visitors.WITH_500), replace(store, setting=2), status=1)
+        await deploy(user, replace(WEB_WITH_DATA, fails=UNPROBED_500), replace(store, setting=2), status=1)
     assert len(failures) / 4 < 95, len(failures)
     await deploy(user, WEB_WITH_DATA, replace(store, starts=behaviors.SETS_UP))
 
@@ -557,7 +557,7 @@ async def the_requests_of_the_verdict_are_no_migration(user):
     world, web = user.world, replace(WEB_WITH_DATA, check_interval="", has_sessions=True)
     await start_with(user, web)
     began_s = world.now_s
-    output = await deploy(user, replace(web, setting=2, fails=visitors.WITH_500), status=1)
+    output = await deploy(user, replace(web, setting=2, fails=UNPROBED_500), status=1)
     assert "shop_web: rolled back" in output, output
     assert world.now_s - began_s < 120
     await deploy(user, replace(web, setting=3))
@@ -704,7 +704,7 @@ async def atomic_restores_what_an_interrupted_deployment_has_changed(user):
 async def repeat_an_interrupted_deployment(user, options):
     world, web = user.world, replace(WEB, check_interval="1s")
     await start_with(user, web)
-    broken = replace(web, setting=2, fails=visitors.WITH_500_FOR_VISITORS)
+    broken = replace(web, setting=2, fails=UNPROBED_500)
     await interrupt_deployment(user, broken)
     assert request(world) == 500
     output = await deploy(user, broken, options=options, status=1)
@@ -727,7 +727,7 @@ async def a_backend_with_uploads_and_without_depends_on_is_rolled_back(user):
     web = replace(WEB, calls="api", check_interval="1s")
     api = replace(API, volume="uploads", order="start-first", shares_volumes=True)
     await start_with(user, web, api, WORKER)
-    broken = replace(api, setting=2, fails=visitors.WITH_500)
+    broken = replace(api, setting=2, fails=UNPROBED_500)
     output = await deploy(user, replace(web, setting=2), broken, replace(WORKER, setting=2), status=1)
     assert "still broken" not in output, output
     assert request(user.world) == 200
@@ -758,7 +758,7 @@ async def a_retry_fails_while_the_site_is_still_broken_but_another_change_passes
     web = replace(WEB, calls="api", check_interval="1s")
     api = replace(API, volume="uploads")
     await start_with(user, web, api, WORKER)
-    services = replace(web, setting=2), replace(api, build=2, fails=visitors.WITH_500)  # so it is not rolled back
+    services = replace(web, setting=2), replace(api, build=2, fails=UNPROBED_500)  # so it is not rolled back
     for _ in range(2):
         output = await deploy(user, *services, WORKER, status=1)
         assert f"{URL} is still broken" in output, output

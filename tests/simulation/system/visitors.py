@@ -147,7 +147,8 @@ def _choose_status(world, container, url):
         session.touch()
         world.change_times_ns[session.stat().st_ino] = time.time_ns()
     called = container.env.get("CALLS")
-    if called and not any(other.serving and other.env.get("FAILS") != WITH_500 for other in world.containers(called)):
+    broken = (WITH_500, WITH_500_FOR_VISITORS)
+    if called and not any(other.serving and other.env.get("FAILS") not in broken for other in world.containers(called)):
         return 502
     fails = container.env.get("FAILS")
     if fails == FOR_OTHER_HOSTS:
