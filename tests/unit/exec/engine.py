@@ -89,6 +89,9 @@ class FakeEngine:
     async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
         return self.closed
 
+    async def request_port(self, container_id: str, address: str, port: int) -> int:
+        return 200
+
     async def request_status(self, address: str, request: PageRequest) -> int:
         return 200
 
