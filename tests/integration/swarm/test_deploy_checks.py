@@ -118,9 +118,9 @@ def test_defaults_do_not_replace_the_values_of_a_lost_env_file(project, count):
 def test_a_site_that_gives_500_or_crashes_late_is_rolled_back(project):
     project.write({"compose.yaml": LATE_FAILURES})
     project.deploy("s")
-    project.environment |= {"STATUS": "500", "ORDER": "stop-first"}  # so it cannot be asked before it gets traffic
+    project.environment |= {"STATUS": "500", "ORDER": "stop-first"}
     printed = project.deploy("s", "--timeout=8", status=1)
-    assert "http://shop.test worked before it" in printed
+    assert "it gets no traffic, because http://shop.test gives 500" in printed
     last_line = "s is still down at http://debug.shop.test, as before this deployment. Its other addresses work"
     assert printed.endswith(f"s_web: rolled back\n{last_line}\n")
     serving = running(project)

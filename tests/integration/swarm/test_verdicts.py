@@ -61,7 +61,7 @@ services:
     command: [nc, -ll, -p, "8000", -e, sh, -c, 'read request; echo "HTTP/1.0 $$STATUS X"; echo; sleep 0.1']
     environment: {STATUS: "${STATUS}"}
     ports: [{published: 8097, target: 8000, app_protocol: http}]
-    deploy: {update_config: {monitor: 300ms}, rollback_config: {monitor: 300ms}}
+    deploy: {update_config: {monitor: 300ms, order: stop-first}, rollback_config: {monitor: 300ms}}
 """
 
 

@@ -94,6 +94,8 @@ async def a_password_hides_no_error_of_a_version_that_stops_first(user):
     web = replace(WEB, order="stop-first", is_protected=True)
     await start_with(user, web)
     output = await deploy(user, replace(web, setting=2, fails=visitors.WITH_500), status=1)
+    assert "and the old version gave no 5xx before" in output, output
+    output = await deploy(user, replace(web, setting=2, fails=visitors.WITH_500_FOR_VISITORS), status=1)
     assert f"{URL} (behind its access rule) worked before it" in output, output
     assert serving_settings(user.world, web) == {"1"}
     await deploy(user, replace(web, setting=2, fails=visitors.BEHIND_LOGIN), status=1)
@@ -161,7 +163,7 @@ async def a_worker_that_is_scaled_to_0_ends_no_check(user):
     for order in ("start-first", "stop-first"):
         await start_with(user, replace(WEB, order=order), WORKER)
         output = await deploy(user, replace(BROKEN, order=order), replace(WORKER, replicas=0), status=1)
-        assert ("it gets no traffic" in output) == (order == "start-first"), output
+        assert "it gets no traffic" in output, output
         assert request(user.world) == 200
 
 
@@ -265,7 +267,8 @@ async def a_promotion_that_breaks_the_site_is_no_success(user):
 @case
 async def readers_get_the_reasons_without_a_hidden_part(user):
     await start_with(user, WEB, WORKER)
-    for services in ((BROKEN, WORKER), (replace(BROKEN, order="stop-first"), replace(WORKER, setting=2))):
+    unprobed = replace(BROKEN, order="stop-first", fails=visitors.WITH_500_FOR_VISITORS)
+    for services in ((BROKEN, WORKER), (unprobed, replace(WORKER, setting=2))):
         await deploy(user, *services, status=1)
         failure = (await last_revision(user.world))["Failure"]
         assert failure["PublicReason"] == failure["Reason"], failure
