@@ -1,4 +1,4 @@
-"""HAProxy's configuration files, for versions 2.6 and 3.0. Pure.
+"""HAProxy's configuration files, for version 2.6 and later. Pure.
 
 The configuration has numbered backends that are all alike, and a map from routes to backends. HAProxy can change maps,
 servers and certificates while it runs, so a new route needs no new process while an unused backend is left.
@@ -6,12 +6,14 @@ A route with rules (`policy.py`) has a backend of its own, which does need a new
 
 When a task closes a connection without a response, HAProxy tells the client that the request was not processed, and
 clients repeat it. It responds with 502 only if the request was the first on a client's HTTP/1 connection (2.6), or the
-first on the connection to the task (3.0). So requests that are not safe to repeat pass a second frontend, `once`, over
-a new connection: then one of the two frontends responds with 502. gRPC calls bypass it, because HTTP/1 would lose their
-errors and cancellations.
+first on the connection to the task (3.0). So requests that are not safe to repeat pass the backend `once` and a second
+frontend, over a new connection: then one of the two frontends responds with 502. gRPC calls bypass it, because HTTP/1
+would lose their errors and cancellations.
 
 The socket of `once` belongs to the newest process. A process also sends there the requests of routes for which it has
 no backend, so that a replaced process never serves a route with outdated rules.
+
+From version 3.3 on, a frontend and a backend must not have the same name.
 
 While a service runs two versions, requests for its static files pass another inner frontend (`secondtry.py`).
 
@@ -163,7 +165,7 @@ backend once
   timeout connect 10s
   server once unix@/{once_socket}
 
-frontend once
+frontend once-inner
   bind unix@{chroot}/{once_socket} uid {user} mode 600
 {find_inner_route}
 {use_route}

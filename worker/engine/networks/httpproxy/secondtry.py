@@ -5,8 +5,8 @@ A miss is a 404, or a 200 with HTML: a single-page app sends its page for every 
 HAProxy repeats a request only within one backend, and by the same rules as after a failed connection. So these requests
 take a detour, which leaves the balancing and the retries of their route's backend as they are:
 
-    frontend web -> backend static -> frontend static, by the first socket -> the route's backend
-                         after a miss: frontend static, by the second socket -> the route's backend
+    frontend web -> backend static -> frontend static-inner, by the first socket -> the route's backend
+                        after a miss: frontend static-inner, by the second socket -> the route's backend
 
 Both tries pass the rules of the route. The first one notes the task that lacked the file, and the route map names a
 task of another version for it. So only the route map changes during an update, and no new process is needed.
@@ -26,7 +26,7 @@ from typing import Final
 from api.rules.labels.staticfiles import EXTENSIONS
 
 NAME: Final = "static"
-"""Of the backend, the frontend, and its table, which counts the second tries in each route's backend."""
+"""Of the backend, and of its table, which counts the second tries in each route's backend."""
 FIRST: Final = "first"
 SECOND: Final = "second"
 """The names of each try's server in the backend, and of its socket in the frontend."""
@@ -51,6 +51,7 @@ _IS_PAGE: Final = "{ status 200 } { res.fhdr(content-type) -i -m beg text/html }
 # A CDN would keep a miss for minutes or hours, long after the update has ended.
 BACKEND: Final = f"""
 backend {NAME}
+  stick-table type string len 200 size 100k store http_req_cnt
   http-request set-header X-Shoal-Request %[uuid]
   acl not_repeated res.hdr(x-shoal-missed) -m found
   http-response set-log-level silent unless not_repeated
@@ -73,10 +74,9 @@ backend {NAME}
 # A refusal by that service passes no `http-response` rule, so it is never repeated.
 # A browser that opens a real page, such as `/packages/chart.js`, asks for HTML. The other version may lack that page.
 _FRONTEND: Final = """
-frontend {name}
+frontend {name}-inner
   bind unix@{chroot}/{first}.sock name {first} uid {user} mode 600
   bind unix@{chroot}/{second}.sock name {second} uid {user} mode 600
-  stick-table type string len 200 size 100k store http_req_cnt
 {find_route}
   acl first_try so_name -m str {first}
   acl repeated var(txn.missed_by) -m found
@@ -102,7 +102,7 @@ frontend {name}
   http-request set-var(txn.task) var(req.key),map_beg({routes}),field(2,|) if repeated
 {use_route}
 """
-_COUNT_RULE: Final = "  http-request track-sc0 var(txn.route),field(1,|) if repeated"
+_COUNT_RULE: Final = f"  http-request track-sc0 var(txn.route),field(1,|) table {NAME} if repeated"
 """Only the first `track-sc0` of a request applies. So a rate limit, which the first try has passed, skips this one."""
 UNLESS_REPEATED: Final = "!repeated"
 """For the rules of sticky sessions: a second try neither follows the cookie nor changes it."""
