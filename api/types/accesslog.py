@@ -38,6 +38,7 @@ class AccessEntry(Record, frozen=True, kw_only=True):
     task: str = ""
     reason: str = ""
     user_agent: str = ""
+    waited_ms: int = 0
 
 
 class AccessPage(Record, frozen=True, kw_only=True):
@@ -64,6 +65,8 @@ class AccessRequest(Api, kw_only=True):
     reason: str
     """Why the proxy has responded itself, or why the request broke off."""
     user_agent: str
+    waited_ms: int = 0
+    """The part of the duration in which the route had no task."""
 
 
 class AccessMessage(Api, kw_only=True):

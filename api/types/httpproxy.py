@@ -9,6 +9,10 @@ from api.types.objects import Meta
 
 CONFIG_ID: Final = "http"
 """The id of the only `HttpConfig`."""
+WAIT_S: Final = 75
+"""How long a request waits for a task."""
+HOLD_S: Final = 120
+"""For this long after a route has lost its last task, its requests wait. Later ones get a 503 at once."""
 
 # --- sent to nodes ----------------------------------------------------------------------------------------------------
 
@@ -121,6 +125,8 @@ class HttpRoute(Record, frozen=True, kw_only=True):
     log: bool = True
     round_robin: bool = False
     """Tasks get equal shares of the requests. Otherwise the task with the fewest open requests gets the next one."""
+    expects_tasks: bool = False
+    """The service is neither stopped nor scaled to 0, so its requests may wait for a task. Not set in `routes`."""
     routes: list[HttpRoute] = []
     """All routes of a service that has several, or a policy. This record then has their hosts and certificates, and no
     paths: a node of release 0.2.0, which would ignore a policy, finds nothing to serve. The next fields are set only in
@@ -273,6 +279,9 @@ class RouteReport(Api, kw_only=True):
     named_routes: list[NamedRouteReport] = []
     refuses: bool = False
     """The service has running tasks, and none accepts a proxy's connections."""
+    task_errors: dict[str, int] = {}
+    """By task ID: the responses with a 5xx that visitors got from it. It lacks Shoal's own checks, and tasks without
+    such a response in the last hour."""
 
 
 class ProxyReport(Api, kw_only=True):

@@ -14,6 +14,8 @@ TIGHT_BYTES: Final = 5 * 2**30
 FEW_INODES: Final = 50_000
 WAITS_S: Final = (2, 4, 8, 15, 30, 45, 70, 100, 150, 200, 300, 450, 600)
 """The waits of requests are rounded down to these."""
+HELD_S: Final = (1, 2, 5, 10, 20, 40, 80)
+"""The waits of requests for a route without a task are rounded up to these."""
 
 
 def is_tight(used_bytes: int, size: int) -> bool:
@@ -43,6 +45,16 @@ class RouteTraffic(Record, frozen=True, kw_only=True):
     """Those that wait now."""
 
 
+class HeldRequests(Record, frozen=True, kw_only=True):
+    """The requests that came while a route had just lost its last task. They count when their wait ends."""
+
+    by_wait: dict[int, int] = {}
+    """By `HELD_S`: those that have waited."""
+    total_ms: int = 0
+    refused: int = 0
+    """Those that got a 503, with or without a wait."""
+
+
 class ProxyUsage(Record, frozen=True, kw_only=True):
     """The state of a node's HTTP proxy."""
 
@@ -53,6 +65,10 @@ class ProxyUsage(Record, frozen=True, kw_only=True):
     """The ids of the services whose tasks accepted no connection for the latest requests."""
     routes: list[RouteTraffic] | None = None
     """Always a list. It is sent also when it is empty, because a leader of 0.9.0 misreads a report without it."""
+    held: dict[str, HeldRequests] = {}
+    """As `services`."""
+    task_errors: dict[str, int] = {}
+    """See `RouteReport`."""
 
 
 class BackgroundProblem(Record, frozen=True, kw_only=True):

@@ -55,4 +55,6 @@ def _format_request(node: str, request: AccessRequest) -> str:
         *(node, request.client, request.method, request.host + request.path, str(request.status or "")),
         *(human_size(request.bytes), f"{request.duration_ms}ms", slot + dot + task_id[:_TASK_ID_CHARACTERS]),
     )
-    return " ".join(field or "-" for field in fields) + (f" ({request.reason})" if request.reason else "")
+    wait = f"waited {request.waited_ms}ms for a task" if request.waited_ms else ""
+    notes = "; ".join(filter(None, (wait, request.reason)))
+    return " ".join(field or "-" for field in fields) + (f" ({notes})" if notes else "")

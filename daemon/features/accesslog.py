@@ -87,6 +87,7 @@ def _to_message(node: str, entry: AccessEntry, services: Mapping[str, str]) -> A
         task=entry.task,
         reason=entry.reason,
         user_agent=entry.user_agent,
+        waited_ms=entry.waited_ms,
     )
     return AccessMessage(node=node, request=request)
 

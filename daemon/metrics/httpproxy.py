@@ -1,14 +1,15 @@
 """Prometheus metrics of the swarm's HTTP proxies and certificates. The leader has them."""
 
 from collections.abc import Iterator, Mapping
+from itertools import accumulate
 from typing import TYPE_CHECKING
 
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from api.rules.labels import httplabels
 from api.types.httpproxy import HttpCertificate
 from api.types.objects import Node, Service
-from api.types.usage import NodeUsage
+from api.types.usage import HeldRequests, NodeUsage
 from base.clock import NS
 
 if TYPE_CHECKING:
@@ -50,6 +51,9 @@ def _proxy_metrics(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Metr
         "shoal_proxy_requests", "Requests that a node's HTTP proxy has routed", labels=labels
     )
     errors = CounterMetricFamily("shoal_proxy_errors", "Responses with a status of 500 or above", labels=labels)
+    waits = HistogramMetricFamily(
+        "shoal_proxy_wait_seconds", "How long requests have waited while their route had no task", labels=labels
+    )
     for node_id, usage in usages.items():
         node = view.get(Node, node_id)
         if node is None or node.description is None or usage.http_proxy is None:
@@ -60,4 +64,13 @@ def _proxy_metrics(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Metr
             if (service := view.get(Service, service_id)) is not None:
                 requests.add_metric([*names, service.spec.name], counts.requests)
                 errors.add_metric([*names, service.spec.name], counts.errors)
-    yield from (up, requests, errors)
+        for service_id, held in usage.http_proxy.held.items():
+            if (service := view.get(Service, service_id)) is not None:
+                waits.add_metric([*names, service.spec.name], _list_buckets(held), held.total_ms / 1000)
+    yield from (up, requests, errors, waits)
+
+
+def _list_buckets(held: HeldRequests) -> list[tuple[str, int]]:
+    limits_s = sorted(held.by_wait)
+    counts = accumulate(held.by_wait[limit_s] for limit_s in limits_s)
+    return [*zip(map(str, map(float, limits_s)), counts, strict=True), ("+Inf", sum(held.by_wait.values()))]

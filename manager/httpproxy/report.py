@@ -82,6 +82,11 @@ def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], 
             )
             for route in routes[1:]
         ],
+        task_errors={
+            task.id: errors
+            for task in view.tasks_of_service(service.id)
+            if (errors := sum(proxy.task_errors.get(task.id, 0) for proxy in proxies))
+        },
     )
 
 

@@ -70,14 +70,17 @@ def route_of(view: View, service: Service, tasks: Sequence[Task]) -> HttpRoute |
     # Beside tasks with long connections, such as WebSockets, a canary would get every new request.
     round_robin = service.canary is not None
     routes = [replace(_build_route(view, labels, main, own), round_robin=round_robin) for labels in in_force]
+    replicated = service.spec.mode.replicated
+    expects_tasks = not service.stopped_at and (replicated is None or replicated.replicas != 0)
     if not httplabels.needs_options(in_force):
-        return replace(routes[0], certificates=certificates)
+        return replace(routes[0], certificates=certificates, expects_tasks=expects_tasks)
     return HttpRoute(
         hosts=list(dict.fromkeys(host for labels in in_force for host in labels.hosts)),
         paths=[],
         backend=main.backend,
         certificates=certificates,
         acme_thumbprint=max(route.acme_thumbprint for route in routes),
+        expects_tasks=expects_tasks,
         routes=routes,
     )
 

@@ -91,7 +91,7 @@ def _describe_site(service: Service, tasks: Sequence[Task], *, is_explained: boo
     if not site:
         return
     name = service.spec.name
-    why = f"no task of {name} is running and healthy, so requests get a 503"
+    why = f"no task of {name} is running and healthy, so requests wait or get a 503"
     hint = f"see why with shoal ps {name}"
     if not is_explained and any(task.wanted and task.status.err for task in tasks):
         why = f"{why}: {_explain_outage(tasks)}"

@@ -14,27 +14,18 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from api.rules.labels import httplabels
 from api.types.accesslog import AccessEntry, AccessQuery
-from api.types.dataplane import OverlayService
 from api.types.httpproxy import ForwardAuth, HttpPolicy
-from api.types.objects import Service, Task
-from api.types.secret import Config, DependencySpec, Secret
-from api.types.swarm import ServiceSpec, TaskSpec
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
-from manager.httpproxy.routes import route_of
-from tests.support.manager_networks import fill
-from tests.support.manager_store import new_store
-from tests.support.proxynode import PORT, Node, Run, certificate, runner, service
-from tests.support.users import BCRYPT, SHA512
+from tests.support.labelledroutes import labelled
+from tests.support.proxynode import Node, Run, runner, service
 from tests.support.waiting import eventually
 from worker.engine.networks.httpproxy import config, policy, supervisor
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 
 pytestmark = pytest.mark.root
-CERTIFICATES = {host: certificate(host) for host in ("shop.test", "www.shop.test", "auth.test")}
 REQUESTS = [(protocol, *body) for protocol in ("--http1.1", "--http2") for body in ((), ("-d", "a=1"))]
-"""With a body, a request passes the frontend `once`."""
+"""With a body, a request passes the backend `once`."""
 URL = "https://shop.test"
 ANN = ("-u", "ann:secret")
 
@@ -42,25 +33,6 @@ ANN = ("-u", "ann:secret")
 @pytest.fixture(params=[HTTP_TOOLS, NEWER_HTTP_TOOLS], ids=["debian12", "debian13"])
 def run(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     return runner(request.param, tmp_path, monkeypatch)
-
-
-async def labelled(options: dict[str, str], *tasks: int, name: str = "shop", earlier=None) -> OverlayService:
-    """As a manager sends it. `earlier`: the further options of a task with another template."""
-    given = {"host": f"{name}.test", "port": str(PORT), "tls": "internal"} | options
-    spec = ServiceSpec(name=name, labels={httplabels.PREFIX + key: value for key, value in given.items()})
-    httplabels.check(spec)
-    store, _ = new_store()
-    await fill(
-        store,
-        Secret(id="s1", spec=DependencySpec(name="users", data=f"{BCRYPT}\n{SHA512}\n".encode())),
-        Secret(id="s2", spec=DependencySpec(name="only-bob", data=SHA512.encode())),
-        Config(id="c1", spec=DependencySpec(name="page", data=b"<p>back at 5, 100% %[src]")),
-    )
-    labels = spec.labels | {httplabels.PREFIX + key: value for key, value in (earlier or {}).items()}
-    old = [Task(id="old", labels=labels, spec=TaskSpec(force_update=1), spec_version=1)] if earlier else []
-    route = route_of(store.view(), Service(id=name, spec=spec), old)
-    certificates = [CERTIFICATES[host] for host in route.hosts if host in CERTIFICATES]
-    return replace(service(name, "", *tasks), http=replace(route, certificates=certificates))
 
 
 async def shop(node: Node, options: dict[str, str], **listeners: Any) -> None:
@@ -431,7 +403,8 @@ def test_route_with_maintenance_page(run: Run) -> None:
         assert "Down for maintenance" in await node.curl(URL)
         assert (await statuses(node, "/"), node.received) == ({503}, [])
         for options, tasks in (({"maintenance": "true"}, (2,)), ({}, ())):
-            await node.apply(await labelled({"maintenance-page": "config:page"} | options, *tasks))
+            routed = await labelled({"maintenance-page": "config:page"} | options, *tasks)
+            await node.apply(replace(routed, http=replace(routed.http, expects_tasks=bool(tasks))))
             for request in REQUESTS:
                 assert await node.curl(URL, *request) == "<p>back at 5, 100% %[src] 503"
         pid = node.pid

@@ -256,8 +256,7 @@ def test_the_proxy_outlives_the_daemon_and_is_restarted(run: Run) -> None:
         assert set(os.listdir(f"/proc/{pid}/root")) == {
             config.LOG_SOCKET,
             config.ONCE_SOCKET,
-            "first.sock",
-            "second.sock",
+            *(f"{name}.sock" for name in ("first", "second", "waited", "retried", "stripped")),
         }
         node.proxy = HttpProxy(node.directory)
         assert not await node.apply(replace(shop.without_keys, tasks=service("", "", 4).tasks))
@@ -313,7 +312,7 @@ def test_a_departing_node_fails_its_health_path_and_serves_until_the_load_balanc
 
     async def test(node: Node) -> None:
         def has_failing_configuration():
-            return "status 503 if health" in (node.directory / config.CONFIG).read_text()
+            return "status 503 if health\n" in (node.directory / config.CONFIG).read_text()
 
         shop = service("shop", "shop.test", 2)
         assert not await node.apply(shop)

@@ -7,6 +7,7 @@ import pytest
 
 from api.errors import Unavailable
 from api.types.accesslog import AccessPage, AccessQuery
+from cli.swarm.accesslog import _format_request
 from daemon.features import accesslog
 from daemon.features.accesslog import Source, merge_logs
 from worker.engine.networks.httpproxy import logfiles
@@ -51,6 +52,15 @@ def test_files_are_rotated_and_read_in_order(tmp_path: Path) -> None:
     assert read(written(tmp_path / "log", range(200, 230)), cursor=cursor) == list(range(200, 230))
     assert read(written(tmp_path / "log", range(230, 400)), cursor=cursor)[-1] == 399
     assert read(LogFiles(tmp_path / "absent"), tail=5) == []
+
+
+def test_a_line_has_the_wait_of_its_request_unless_release_0_10_0_wrote_it(tmp_path: Path) -> None:
+    files = LogFiles(tmp_path)
+    files.append(b"".join(line(1)[:-1] + end for end in (b"\n", b"\t-\t-\n", b"\t900\t900\n")))
+    entries = files.read(AccessQuery()).entries
+    assert [(entry.waited_ms, entry.duration_ms) for entry in entries] == [(0, 1), (0, 1), (900, 901)]
+    request = accesslog._to_message("w1", entries[-1], {}).request
+    assert _format_request("w1", request).endswith(" 901ms web.1.a (waited 900ms for a task)")
 
 
 def test_a_damaged_line_is_skipped_and_its_neighbors_are_read(tmp_path: Path) -> None:

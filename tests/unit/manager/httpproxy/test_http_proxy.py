@@ -11,12 +11,22 @@ from api.rules.labels import httplabels
 from api.types.httpproxy import CONFIG_ID, HttpBackend, HttpCertificate, HttpConfig, HttpSettingsChange
 from api.types.objects import Endpoint, NodeDescription, Service
 from api.types.secret import DependencySpec
-from api.types.swarm import EndpointSpec, NetworkAttachmentConfig, NodeSpec, PortConfig, ServiceSpec
+from api.types.swarm import (
+    EndpointSpec,
+    NetworkAttachmentConfig,
+    NodeSpec,
+    PortConfig,
+    ReplicatedService,
+    ServiceMode,
+    ServiceSpec,
+)
+from api.types.usage import HeldRequests, NodeUsage, ProxyUsage
+from daemon.metrics.httpproxy import http_proxy_metrics
 from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import NetworkState
 from manager.httpproxy import settings, x509
-from manager.httpproxy.report import proxy_problems
+from manager.httpproxy.report import proxy_problems, route_report
 from manager.httpproxy.routes import route_of
 from manager.labels.validate import find_warnings
 from manager.orchestrator.slots import is_dirty
@@ -260,6 +270,30 @@ async def test_only_nodes_with_a_proxy_get_routes_and_keys() -> None:
     assert "KEY" not in repr(service)
     (service,) = nets.desired_networks(state, store, "inner").services.values()
     assert (service.http, service.isolated) == (None, True)
+
+
+@pytest.mark.parametrize("options", [{}, {"compress": "true"}])
+def test_requests_may_wait_unless_the_user_wants_no_task(options: dict[str, str]) -> None:
+    def expects_tasks(replicas: int, stopped_at: int = 0) -> bool:
+        scaled = replace(routed(**options), mode=ServiceMode(replicated=ReplicatedService(replicas=replicas)))
+        return route_of(new_store()[0].view(), Service(id="svc", spec=scaled, stopped_at=stopped_at), []).expects_tasks
+
+    assert (expects_tasks(1), expects_tasks(0), expects_tasks(1, stopped_at=1)) == (True, False, False)
+
+
+async def test_the_waits_and_errors_of_all_proxies_are_reported() -> None:
+    store, _ = new_store()
+    service = nets.service(**routed().labels)
+    nodes = [replace(nets.node(f"n{n}", f"192.168.0.{n}"), description=NodeDescription()) for n in (1, 2)]
+    await nets.fill(store, nets.network(ingress=True), service, *nodes)
+    store._memory.rows["tasks"].put(nets.task("t1", "10.1.0.3"))
+    held = HeldRequests(by_wait={1: 2, 2: 0, 5: 1}, total_ms=4500)
+    proxy = ProxyUsage(held={service.id: held}, task_errors={"t1": 2, "of-another-service": 1})
+    usages = {node.id: NodeUsage(http_proxy=proxy) for node in nodes}
+    assert route_report(store.view(), service, usages, 0).task_errors == {"t1": 4}
+    (waits,) = [found for found in http_proxy_metrics(store.view(), usages) if found.name == "shoal_proxy_wait_seconds"]
+    samples = [(sample.labels.get("le"), sample.value) for sample in waits.samples if sample.labels["node_id"] == "n1"]
+    assert samples == [("1.0", 2), ("2.0", 2), ("5.0", 3), ("+Inf", 3), (None, 3), (None, 4.5)]
 
 
 def test_a_first_route_and_another_port_replace_the_tasks() -> None:

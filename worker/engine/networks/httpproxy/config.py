@@ -15,7 +15,8 @@ no backend, so that a replaced process never serves a route with outdated rules.
 
 From version 3.3 on, a frontend and a backend must not have the same name.
 
-While a service runs two versions, requests for its static files pass another inner frontend (`secondtry.py`).
+While a service runs two versions, requests for its static files pass another inner frontend (`secondtry.py`). So do
+requests that wait while their route has no task (`waiting.py`).
 
 A request is logged by the last frontend that it passes, which knows its task. HAProxy 3.0 skips that if the task closes
 a reused connection, so the first frontend logs each request that gets no response from the second.
@@ -25,13 +26,14 @@ close idle connections before a task does, because a POST on a connection that t
 """
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import sys
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_network
 from typing import Final
 
 from api.rules.labels.httplabels import HEALTH_PATH
 from api.types.httpproxy import HttpListeners
-from worker.engine.networks.httpproxy import forwardauth, logformat, pages, policy, secondtry
+from worker.engine.networks.httpproxy import forwardauth, logformat, pages, policy, secondtry, taskerrors, waiting
 from worker.engine.networks.httpproxy.desired import Desired
 
 CHECKER_S: Final = 20
@@ -101,6 +103,7 @@ defaults
   retries 3
   retry-on conn-failure empty-response
   option redispatch 1
+  option abortonclose
   option idle-close-on-response
   option srvtcpka
   srvtcpka-idle 5s
@@ -113,14 +116,10 @@ frontend web
   http-request set-var(txn.client) src
 {find_route}
 {log}
-  acl challenge var(txn.route),field(3,|) -m str challenge
+{route_acls}
   acl token path -m reg '^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$'
-  acl needs_tls var(txn.route),field(3,|) -m str tls
-  acl prefixed var(txn.route),field(6,|) -m reg '^/.'
-  acl leaves_prefix path -i -m reg '{parent_segment}'
   acl grpc req.fhdr(content-type) -m reg '^application/grpc($|[+;])'
   acl forwarded req.hdr(x-forwarded-for) -m found
-  acl refused var(txn.reason) -m found
   acl trusted {trusted}
   acl encrypted ssl_fc
   acl encrypted req.hdr(x-forwarded-proto,1) -i -m str https
@@ -139,25 +138,19 @@ frontend web
   http-request return status 503 if health cut_off strict || health has_no_task
   http-request return status {health} if health
   http-request return status 200 content-type text/plain lf-string {key_authorization} if challenge token
-  http-request set-var(txn.reason) str(route) if !routed
-  http-request return status 404 content-type text/plain string "no route for this host and path\n" if !routed
-  http-request return status 404 if challenge
-  http-request set-var(txn.reason) str(path) if prefixed leaves_prefix
-  http-request return status 400 content-type text/plain string "the path has a .. segment\n" if refused
+{check_path}
 
   http-request del-header '^(forwarded$|x[-_]forwarded[-_]|x[-_]real[-_]ip$)' -m reg if !trusted
 {real_ip}
   http-request set-header X-Forwarded-For "%[req.fhdr(x-forwarded-for)], %[src]" if forwarded
 {forwarded}
   http-request set-var(txn.client) req.hdr_ip(x-real-ip) if trusted
-  http-request set-var(txn.reason) str(https) if needs_tls !encrypted
-  http-request redirect code 308 location {https_origin}%[pathq] if refused
+{check_scheme}
 
-  use_backend once unless METH_GET || METH_OPTIONS || grpc
-{detour}
-{use_route}
+{use_outer_route}
 
 backend once
+  no option abortonclose
   http-response set-log-level silent
   option http-server-close
   http-reuse never
@@ -169,7 +162,25 @@ frontend once-inner
   bind unix@{chroot}/{once_socket} uid {user} mode 600
 {find_inner_route}
 {use_route}
-{second_try}"""
+{second_try}
+{resumed}
+{task_errors}"""
+_ROUTE_ACLS: Final = f"""\
+  acl challenge var(txn.route),field(3,|) -m str challenge
+  acl needs_tls var(txn.route),field(3,|) -m str tls
+  acl prefixed var(txn.route),field(6,|) -m reg '^/.'
+  acl leaves_prefix path -i -m reg '{policy.PARENT_SEGMENT}'
+  acl refused var(txn.reason) -m found"""
+_CHECK_PATH: Final = r"""
+  http-request set-var(txn.reason) str(route) if !routed
+  http-request return status 404 content-type text/plain string "no route for this host and path\n" if !routed
+  http-request return status 404 if challenge
+  http-request set-var(txn.reason) str(path) if prefixed leaves_prefix
+  http-request return status 400 content-type text/plain string "the path has a .. segment\n" if refused"""
+_CHECK_SCHEME: Final = """
+  http-request set-var(txn.reason) str(https) if needs_tls !encrypted
+  http-request redirect code 308 location {https_origin}%[pathq] if refused"""
+_OUTER_DETOURS: Final = f"  use_backend {ONCE} unless METH_GET || METH_OPTIONS || grpc\n{secondtry.DETOUR_RULE}"
 _FIND_INNER_ROUTE: Final = r"""
   http-request set-var(txn.client) req.hdr_ip(x-real-ip)
 {find_route}
@@ -194,13 +205,13 @@ _LOG: Final = f"""
   log-format "{logformat.REQUEST}"
   error-log-format "{logformat.CONNECTION}"
   http-request set-log-level silent if {{ var(txn.route),field(7,|) -m str silent }}
-  http-request set-var(txn.agent) req.fhdr(user-agent),bytes(0,250)
 """
 _FIND_ROUTE: Final = r"""
   acl valid_host req.fhdr(host) -m reg '^[A-Za-z0-9._-]+(:[0-9]+)?$'
   acl routed var(txn.route) -m found
   acl untidy path -m sub // /./
   acl same_route var(req.tidy_route),strcmp(txn.route) eq 0
+  http-request set-var(txn.agent) req.fhdr(user-agent),bytes(0,250)
   http-request set-var(txn.host) req.fhdr(host),field(1,:),lower,rtrim(.)
 {literal}
   http-request set-var(req.tidy_path) 'path,regsub("/([.]?/)+","/",g)' if untidy
@@ -218,12 +229,16 @@ _LOOK_UP: Final = """\
 _USE_ROUTE: Final = r"""
   acl sticky var(txn.route),field(4,|) -m beg /
   acl same_task srv_name,strcmp(txn.task) eq 0
+  acl same_task srv_name -m str {retry}
   acl to_task be_name -m reg ^(b[0-9]|rules-)
   http-request set-var-fmt(req.cookies) "%[var(txn.route),field(5,|)]; %[req.fhdr(cookie)]" if sticky
   http-request set-var(txn.task) 'var(req.cookies),regsub("^([^;]+);.*?[; ]\1=([0-9a-f]+).*$","\2")' if {sticky}
   http-request set-var(txn.secure) 'str("; Secure")' if sticky encrypted
   http-response add-header Set-Cookie "{cookie}" if {sticky} to_task !same_task
 {mark_pages}
+{count_errors}
+{wait}
+{detours}
   use_backend %[var(txn.route),field(1,|)]
 """
 _COOKIE: Final = (
@@ -239,6 +254,7 @@ _FORWARDED: Final = {
 }
 _BACKEND: Final = """
 backend {name}
+  no option abortonclose
   http-request disable-l7-retry unless METH_GET || METH_OPTIONS
   use-server %[var(txn.task)] if {{ var(txn.task) -m found }}
 """
@@ -259,7 +275,9 @@ def backend_with_rules(pool: str) -> str:
 
 def restart_signature(listeners: HttpListeners, *facts: object) -> str:
     """Changes with everything that a running process cannot change."""
-    text = repr((_render_frontend(listeners, (), (), "", 0, 0), _BACKEND, POOL, forwardauth.SCRIPT, listeners, facts))
+    backends = _BACKEND, POOL, waiting.render_backends({"": ""}, sys.maxsize)
+    scripts = forwardauth.SCRIPT, waiting.render_script(ROUTES)
+    text = repr((_render_frontend(listeners, (), (), "", 0, 0), backends, scripts, listeners, facts))
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
@@ -267,10 +285,10 @@ def certificate_file(certificate_id: str) -> str:
     return f"{CERTIFICATE_DIRECTORY}/{certificate_id}.pem"
 
 
-def map_entries(desired: Desired, backends: Mapping[str, str]) -> dict[str, str]:
+def map_entries(desired: Desired, backends: Mapping[str, str], holds: Mapping[str, tuple[str, int]]) -> dict[str, str]:
     """The route map. `backends`: by pool. A value is `BACKEND|POOL|tls or plain|COOKIE PATH|COOKIE NAME|PREFIX|log or
     silent`, or `-|THUMBPRINT|challenge|-`. `@SERVICE/` has the backend for forward authentication.
-    `secondtry.py` adds a mark to some values, and entries of its own."""
+    `secondtry.py` adds a mark to some values, and entries of its own. `holds`, from `place_holds`, mark others."""
     entries = {key: f"-|{thumbprint}|challenge|-" for key, thumbprint in desired.challenges.items()}
     entries |= secondtry.map_entries(desired.second_tries)
     if desired.is_cut_off:
@@ -281,9 +299,26 @@ def map_entries(desired: Desired, backends: Mapping[str, str]) -> dict[str, str]
         entries[key] = "|".join((backends.get(route.pool, ONCE), route.pool, scheme, *cookie, prefix, log))
         if route.pool in desired.mixed_pools:
             entries[key] += secondtry.MARK
+        elif route.pool in holds:
+            backend, end_s = holds[route.pool]
+            entries[key] += waiting.render_mark(backend, key, end_s)
     return entries | {
         f"@{name}/": f"{backends.get(pool, ONCE)}|{pool}" for name, pool in desired.authenticators.items()
     }
+
+
+def place_holds(desired: Desired, loaded: Container[str], *, is_replaced: bool = False) -> dict[str, tuple[str, int]]:
+    """Returns the waiting backend and the end of each pool's hold, for a process with the `loaded` backends."""
+    if waiting.BACKEND not in loaded:  # a process of release 0.10.0
+        return {}
+    holds = {}
+    for pool, hold in desired.holds.items():
+        backend = waiting.backend_with_checks(pool) if pool in desired.rules else waiting.BACKEND
+        if backend in loaded:
+            holds[pool] = backend, waiting.PASS_ON if is_replaced else hold.end_s
+        else:  # only a newer process can check the request
+            holds[pool] = waiting.BACKEND, waiting.PASS_ON
+    return holds
 
 
 def backends_in(entries: Mapping[str, str]) -> dict[str, str]:
@@ -317,20 +352,28 @@ def render_files(
         parts.append(forwardauth.FRONTEND.format(chroot=CHROOT, socket=forwardauth.SOCKET, user=user, routes=ROUTES))
     if userlists := sorted({rule.userlist for rule in rules if rule.userlist}):
         parts += (policy.LOGIN_TABLES, *userlists)
+    checks = {pool: rule.checks for pool, rule in desired.rules.items()}
+    parts.append(waiting.render_backends(checks, _count_client_connections(connections)))
+    holds = place_holds(desired, {waiting.BACKEND, *map(waiting.backend_with_checks, checks)})
     for pool, name in backends.items():
         parts += (_BACKEND.format(name=name), desired.rules[pool].text if pool in desired.rules else "")
         parts += (f"  server {server} {target} {POOL}\n" for server, target in desired.servers[pool].items())
     parts += (_BACKEND.format(name=name) for name in names[len(plain) :])
     return {
         CONFIG: "".join(parts).encode(),
-        ROUTES: _render_lines(map_entries(desired, backends).items()),
+        ROUTES: _render_lines(map_entries(desired, backends, holds).items()),
         CERTIFICATES: _render_lines(
             (certificate_file(certificate_id), host) for certificate_id, host in desired.certificates.items()
         ),
         secondtry.MISSES: b"",
+        waiting.FILE: waiting.render_script(ROUTES).encode(),
         forwardauth.FILE: forwardauth.SCRIPT.encode(),
         **{policy.page_file(rule.page): rule.page for rule in rules if rule.page},
     }
+
+
+def _count_client_connections(connections: int) -> int:
+    return connections * 2 // 3
 
 
 def _render_lines(pairs: Iterable[tuple[str, str]]) -> bytes:
@@ -366,6 +409,14 @@ def _render_frontend(
         find_route=find_inner_route,
         use_route=_render_use_route(f"sticky {secondtry.UNLESS_REPEATED}"),
     )
+    check_scheme = _CHECK_SCHEME.format(https_origin=listeners.origin("%[var(txn.host)]", tls=True))
+    resumed = waiting.render_frontend(
+        chroot=CHROOT,
+        user=user,
+        find_route=find_inner_route,
+        check_route=_ROUTE_ACLS + _CHECK_PATH + check_scheme,  # the request may have another route by now
+        use_route=_render_use_route("sticky"),
+    )
     return _TEMPLATE.format(
         description=description,
         user=user,
@@ -376,7 +427,7 @@ def _render_frontend(
         server_timeout_s=SERVER_TIMEOUT_S,
         binds="\n".join(binds),
         trusted=f"src {trusted}" if trusted else "always_false",
-        client_connections=connections * 2 // 3,
+        client_connections=_count_client_connections(connections),
         buffer_bytes=BUFFER_BYTES,
         headers_max=HEADERS_MAX,
         upload_window_bytes=UPLOAD_WINDOW_BYTES,
@@ -384,9 +435,13 @@ def _render_frontend(
         find_route=find_route,
         find_inner_route=find_inner_route,
         use_route=_render_use_route("sticky"),
-        detour=secondtry.DETOUR_RULE,
+        use_outer_route=_render_use_route("sticky", _OUTER_DETOURS),
         second_try=secondtry.BACKEND + second_try,
-        parent_segment=policy.PARENT_SEGMENT,
+        resumed=resumed,
+        task_errors=taskerrors.BACKEND,
+        route_acls=_ROUTE_ACLS,
+        check_path=_CHECK_PATH,
+        check_scheme=check_scheme,
         health=200 if https_fds and not departing else 503,
         checker_s=CHECKER_S,
         health_path=HEALTH_PATH,
@@ -394,8 +449,7 @@ def _render_frontend(
         routes=ROUTES,
         real_ip="\n".join(_real_ip(trusted)) if trusted else "",
         key_authorization="%[path,field(4,/)].%[var(txn.route),field(2,|)]",
-        https_origin=listeners.origin("%[var(txn.host)]", tls=True),
-        lua=forwardauth.GLOBAL if lua else "",
+        lua=f"{waiting.GLOBAL}\n{forwardauth.GLOBAL if lua else ''}",
         ring=_RING if listeners.access_log else "",
         log=log,
         rewrite_bytes=REWRITE_BYTES,
@@ -406,9 +460,17 @@ def _render_frontend(
     )
 
 
-def _render_use_route(sticky: str) -> str:
+def _render_use_route(sticky: str, detours: str = "") -> str:
     """`sticky`: the condition under which the cookie is read and set."""
-    return _USE_ROUTE.format(sticky=sticky, cookie=_COOKIE, mark_pages=pages.FRONTEND_RULES)
+    return _USE_ROUTE.format(
+        sticky=sticky,
+        cookie=_COOKIE,
+        retry=waiting.RETRY,
+        mark_pages=pages.FRONTEND_RULES,
+        count_errors=taskerrors.FRONTEND_RULE,
+        wait=waiting.DETOUR_RULE,
+        detours=detours,
+    )
 
 
 def _render_subnets(texts: Iterable[str]) -> str:

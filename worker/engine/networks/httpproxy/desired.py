@@ -20,7 +20,7 @@ from api.rules.labels.httplabels import CHALLENGE_PATH, NO_POLICY, PATH_PATTERN
 from api.rules.labels.httppolicy import HOST_PATTERN, SERVICE_PATTERN
 from api.types.dataplane import OverlayService, OverlayTask
 from api.types.httpproxy import HttpBackend, HttpListeners, HttpRoute
-from worker.engine.networks.httpproxy import policy, secondtry
+from worker.engine.networks.httpproxy import policy, secondtry, waiting
 
 TOKEN = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _TASK_NAME = re.compile(r"[A-Za-z0-9_.-]{1,200}")
@@ -59,7 +59,10 @@ class Desired(msgspec.Struct):
     authenticators: dict[str, str] = msgspec.field(default_factory=dict)
     """Pools by service name, for forward authentication."""
     task_names: dict[str, str] = msgspec.field(default_factory=dict)
-    """By server name."""
+    """By server name, as is the next."""
+    task_ids: dict[str, str] = msgspec.field(default_factory=dict)
+    holds: dict[str, waiting.Hold] = msgspec.field(default_factory=dict)
+    """By pool, for those whose requests wait for a task."""
     is_cut_off: bool = False
     """The node reaches no other node, so the strict health check fails."""
     needs_others: bool = False
@@ -74,6 +77,8 @@ class _Claim(NamedTuple):
     route: HttpRoute
     hosts: list[str]
     paths: list[str]
+    hold_end_s: int
+    """0 if its requests do not wait."""
 
 
 def service_of(pool: str) -> str:
@@ -81,14 +86,26 @@ def service_of(pool: str) -> str:
 
 
 def derive(
-    services: Iterable[OverlayService], listeners: HttpListeners, certificates: Container[str], users: Mapping[str, str]
+    services: Iterable[OverlayService],
+    listeners: HttpListeners,
+    certificates: Container[str],
+    users: Mapping[str, str],
+    hold_ends_s: Mapping[str, int] = frozendict(),
 ) -> Desired:
-    """`certificates`: the ids of those that this node has. `users`: the hashes that it has, by secret id."""
+    """Returns what the proxy should serve.
+
+    Args:
+        certificates: the ids of those that this node has.
+        users: the hashes that it has, by secret id.
+        hold_ends_s: the result of `Holds.advance`.
+    """
     desired, claims = Desired(), []
     for service in services:
         if service.http is not None and TOKEN.fullmatch(service.id):
             claims += [
-                _make_claim(service, route) for route in service.http.served if TOKEN.fullmatch(route.name or "-")
+                _make_claim(service, route, hold_ends_s.get(service.id, 0))
+                for route in service.http.served
+                if TOKEN.fullmatch(route.name or "-")
             ]
             for certificate in service.http.certificates:
                 host = certificate.host
@@ -125,9 +142,10 @@ def derive(
     return desired
 
 
-def _make_claim(service: OverlayService, route: HttpRoute) -> _Claim:
+def _make_claim(service: OverlayService, route: HttpRoute, hold_end_s: int) -> _Claim:
     hosts = [host for host in route.hosts if HOST_PATTERN.fullmatch(host)]
-    return _Claim(service, route, hosts, [path for path in route.paths if PATH_PATTERN.fullmatch(path)])
+    paths = [path for path in route.paths if PATH_PATTERN.fullmatch(path)]
+    return _Claim(service, route, hosts, paths, 0 if (route.policy or NO_POLICY).maintenance else hold_end_s)
 
 
 def _covered_hosts(host: str, service: OverlayService) -> list[str]:
@@ -138,9 +156,10 @@ def _covered_hosts(host: str, service: OverlayService) -> list[str]:
     return covered
 
 
-def _precedence_of(claim: _Claim) -> tuple[bool, int, str]:
+def _precedence_of(claim: _Claim) -> tuple[bool, bool, int, str]:
     """Among the services with the same route, the first one gets its requests."""
-    return not any(task.serving for task in claim.service.tasks), -claim.route.priority, claim.service.id
+    has_task = any(task.serving for task in claim.service.tasks)
+    return not has_task, not claim.hold_end_s, -claim.route.priority, claim.service.id
 
 
 def _find_protected_subpaths(
@@ -177,7 +196,7 @@ def _route_rules(
 
 
 def _add_route(desired: Desired, claim: _Claim, rules: policy.Rules | None) -> None:
-    service, route, hosts, paths = claim
+    service, route, hosts, paths, hold_end_s = claim
     if route.round_robin:
         rules = rules or policy.Rules("")
         rules = rules._replace(text=f"{rules.text}  balance roundrobin\n")
@@ -193,6 +212,9 @@ def _add_route(desired: Desired, claim: _Claim, rules: policy.Rules | None) -> N
         _add_second_tries(desired, pool, claim)
     if free and rules is not None:
         desired.rules[pool] = rules
+    if free and hold_end_s:
+        strips_prefix = rules is not None and rules.strips_prefix
+        desired.holds[pool] = waiting.make_hold(hold_end_s, strips_prefix=strips_prefix, h2c=route.backend.h2c)
 
 
 def _add_servers(desired: Desired, pool: str, claim: _Claim) -> None:
@@ -227,8 +249,9 @@ def _add_second_tries(desired: Desired, pool: str, claim: _Claim) -> None:
 
 
 def _name_server(desired: Desired, task: OverlayTask, route: HttpRoute, options: str = "") -> tuple[str, str]:
-    """Returns the server's name and target, and notes the task's name for the access log."""
+    """Returns the server's name and target, and notes the task for the access log and the count of its errors."""
     name, target = _make_server(task.id, task.address, route.outdated_backends.get(task.id, route.backend), options)
+    desired.task_ids[name] = task.id
     if _TASK_NAME.fullmatch(task.name):
         desired.task_names[name] = task.name
     return name, target

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from api.types.accesslog import AccessEntry
-from worker.engine.networks.httpproxy import secondtry
+from worker.engine.networks.httpproxy import secondtry, waiting
 
 LINE_BYTES_MAX: Final = 4096
 _TIME: Final = "%[date(0,us)]"
@@ -18,15 +18,23 @@ REQUEST: Final = r"\t".join(
     (
         *(_TIME, "%[var(txn.route),field(2,|)]", "%[var(txn.client)]", "%ST", "%B", "%Ta", "%ts", "%s"),
         *("%[var(txn.reason)]", "%HM", "%[var(txn.host),bytes(0,253),json]", "%[var(txn.agent),json(utf8s)]", "%HPO"),
+        *("%[var(txn.waited)]", "%[var(txn.waited_before)]"),
     )
 )
 CONNECTION: Final = r"\t".join((_TIME, "-", "%ci", "%ST", "0", "0", "%ts", "-", "%[fc_err_str]", "-", "-", "-", "-"))
 """For what fails before it is a request: a TLS handshake, or invalid HTTP."""
 
 _SERVER: Final = re.compile(rb"\t[0-9a-f]{16}\t")
-_INNER_SERVERS: Final = tuple(f"\t{name}\t".encode() for name in ("once", secondtry.FIRST, secondtry.SECOND))
-_CLOSED_TWICE: Final = re.compile(rb"^(?:[^\t\n]*\t){6}[Cc].(?:%s).*\n" % b"|".join(_INNER_SERVERS), re.MULTILINE)
-"""The first frontend logs a request that gets no response from an inner one. If the client has left, both log it."""
+_INNER_SERVERS: Final = tuple(
+    f"\t{name}\t".encode()
+    for name in ("once", secondtry.FIRST, secondtry.SECOND, waiting.RESUME, waiting.RESUME_H2, waiting.RETRY)
+)
+_LOGGED_TWICE: Final = re.compile(
+    rb"^(?:[^\t\n]*\t){6}(?:[Cc].(?:%s)|--\t%s\t).*\n" % (b"|".join(_INNER_SERVERS), waiting.RETRY.encode()),
+    re.MULTILINE,
+)
+"""The first frontend logs a request that gets no response from an inner one. Both log it if the client has left, or if
+it has passed the server `retry`."""
 _REASONS: Final = {
     "route": "no route for this host and path",
     "path": "the path is ambiguous, or has a .. segment",
@@ -44,6 +52,9 @@ _REASONS: Final = {
     "no-auth": "the service for forward authentication has failed or is unreachable",
     "body-limit": "the body exceeds the limit",
     "no-length": "the body has no declared length, and the route has a limit",
+    "no-task": "no task is running and healthy",
+    "wait-limit": "no task is running and healthy, and too many requests wait for one",
+    "left": "the client closed the connection before a task was ready",
 }
 _STATES: Final = {
     "SC": "no task accepted the connection",
@@ -69,7 +80,7 @@ def with_task_names(lines: bytes, names: Mapping[bytes, bytes]) -> bytes:
     """`names`: by server name, both between tabs."""
     for server in _INNER_SERVERS:
         if server in lines:
-            lines = _CLOSED_TWICE.sub(b"", lines).replace(server + b"-\t", b"\t-\t-\t")
+            lines = _LOGGED_TWICE.sub(b"", lines).replace(server + b"-\t", b"\t-\t-\t")
     return _SERVER.sub(lambda match: names.get(match[0], match[0]), lines)
 
 
@@ -85,8 +96,10 @@ def parse_entry(line: bytes) -> AccessEntry | None:
     """None for a damaged line."""
     fields = ["" if field == "-" else field for field in line.rstrip(b"\n").decode(errors="replace").split("\t")]
     try:
-        time_us, pool, client, status, sent, duration, state, server, reason, method, host, agent, path = fields
-        task = "" if server.startswith("<") else server
+        time_us, pool, client, status, sent, duration, state, server, reason, method, host, agent, path, *rest = fields
+        # Release 0.10.0 wrote neither. The duration lacks the wait before the frontend that has logged the request.
+        waited_ms, waited_before_ms = (int(field or 0) for field in rest or ("", ""))
+        task = "" if server.startswith("<") or server == waiting.PAUSE else server
         return AccessEntry(
             time_ns=int(time_us) * 1000,
             service_id=pool.partition(".")[0],
@@ -96,10 +109,11 @@ def parse_entry(line: bytes) -> AccessEntry | None:
             path=path.replace("<BADREQ>", ""),
             status=max(int(status), 0),
             sent_bytes=int(sent),
-            duration_ms=max(int(duration), 0),
+            duration_ms=max(max(int(duration), 0) + waited_before_ms, waited_ms),  # the clocks round differently
             task=task,
             reason=_describe_reason(reason, state, task),
             user_agent=_unescape(agent),
+            waited_ms=waited_ms,
         )
     except ValueError:
         return None
@@ -109,7 +123,7 @@ def _describe_reason(reason: str, state: str, task: str) -> str:
     if reason and reason != "Success":
         return _REASONS.get(reason, reason)
     if state == "SC" and not task:
-        return "no task is running and healthy"
+        return _REASONS["no-task"]
     return _STATES.get(state) or _STATES.get(state[:1], "")
 
 

@@ -1,7 +1,8 @@
 """The rules of a route with a policy, as the text of its backend. Pure.
 
-A request passes exactly one such backend, also if it goes through the frontend `once`. Before each check, the rules
-put its name into `txn.reason`, for the access log.
+A request passes exactly one such backend, also if it goes through the backend `once`. One that waits for a task passes
+the checks before that too (`waiting.py`). Before each check, the rules put its name into `txn.reason`, for the
+access log.
 
 Invariant: a user's text gets into the rules only if it matches a pattern without whitespace and quotes, or in Base64.
 The managers have validated it already. A policy that fails this second check serves no request.
@@ -77,6 +78,9 @@ class Rules(NamedTuple):
     page: bytes = b""
     """The content of `page_file`."""
     forward_auth: bool = False
+    checks: str = ""
+    """The start of `text`, which may refuse a request, and leaves its path and the response's body alone."""
+    strips_prefix: bool = False
 
 
 def page_file(page: bytes) -> str:
@@ -91,7 +95,7 @@ def render_rules(subject: Subject) -> Rules:
         page = DEFAULT_PAGE
     name = f"users-{hashlib.sha256(subject.users.encode()).hexdigest()[:16]}"
     try:
-        lines = [
+        checks = [
             *_allowlist_lines(policy.allow),
             *_protected_path_rules(subject.protected),
             *_limit_rate(policy),
@@ -102,12 +106,20 @@ def render_rules(subject: Subject) -> Rules:
             *_forward_auth(policy),
             *_limit_body(policy.body_limit),
             "http-request unset-var(txn.reason)",
-            *_strip_rules(policy, subject.paths),
-            *_response_rules(policy),
+            *_header_rules(policy),
         ]
-        return Rules(_indent(lines), _render_userlist(name, subject.users), page, policy.forward_auth is not None)
+        strip_rules = list(_strip_rules(policy, subject.paths))
+        return Rules(
+            text=_indent([*checks, *strip_rules, *_compression_rules(policy)]),
+            userlist=_render_userlist(name, subject.users),
+            page=page,
+            forward_auth=policy.forward_auth is not None,
+            checks=_indent(checks),
+            strips_prefix=bool(strip_rules),
+        )
     except ValueError:
-        return Rules(_indent(_refusal_lines("invalid", 503, "the route is invalid")))
+        refusal = _indent(_refusal_lines("invalid", 503, "the route is invalid"))
+        return Rules(refusal, checks=refusal)
 
 
 def _indent(lines: Iterator[str] | Sequence[str]) -> str:
@@ -280,13 +292,16 @@ def _strip_rules(policy: HttpPolicy, own: Sequence[str]) -> Iterator[str]:
     yield rf"http-request replace-path '^(?:{'|'.join(prefixes)})(?:/|$)(.*)' '/\1' if prefixed"
 
 
-def _response_rules(policy: HttpPolicy) -> Iterator[str]:
+def _header_rules(policy: HttpPolicy) -> Iterator[str]:
     for name, value in policy.headers:
         header = _require_match(HEADER_PATTERN, name)
         if value:
             yield f"http-after-response set-header {header} %[{_encode_sample(value)}]"
         else:
             yield f"http-after-response del-header {header}"
+
+
+def _compression_rules(policy: HttpPolicy) -> Iterator[str]:
     if policy.compress:
         yield pages.COMPRESSION_RULE
         yield "compression algo gzip"

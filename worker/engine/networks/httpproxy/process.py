@@ -18,8 +18,9 @@ from pathlib import Path
 from api.errors import Internal
 from base.libc import pidfd_getfd, pidfd_open, pidfd_send_signal
 from base.programs import quote_last_line
-from worker.engine.networks.httpproxy import config, secondtry
-from worker.engine.networks.httpproxy.desired import Desired
+from worker.engine.networks.httpproxy import config, secondtry, waiting
+from worker.engine.networks.httpproxy.desired import Desired, service_of
+from worker.engine.networks.httpproxy.holds import Holds
 from worker.engine.networks.httpproxy.runtimeapi import Counters, RuntimeApi, Stream
 from worker.engine.networks.httpproxy.traffic import OpenRequest
 from worker.engine.networks.kernel import tcpsockets
@@ -108,6 +109,7 @@ class HaproxyProcess:
         self._servers: dict[tuple[str, str], bool] = {}
         self._certificates: set[str] = set()
         self._has_tls = False
+        self._is_replaced = False
         self._has_second_tries = False
         self._is_page: dict[str, bool] = {}
         """By the id of each stream whose response is silent."""
@@ -180,6 +182,13 @@ class HaproxyProcess:
 
         loop.add_reader(self._pidfd, handle_exit)
 
+    def holds(self) -> Holds:
+        """As the last daemon has left them."""
+        with_task = {backend for (backend, name), enabled in self._servers.items() if enabled and name != waiting.RETRY}
+        served = (service_of(pool) for pool, name in config.backends_in(self._routes).items() if name in with_task)
+        ends_s = waiting.parse_marks(self._routes.values())
+        return Holds(served, {service_of(pool): end_s for pool, end_s in ends_s.items()})
+
     def listening_sockets(self) -> list[socket.socket]:
         return [socket.socket(fileno=pidfd_getfd(self._pidfd, fd)) for fd in self._fds]
 
@@ -194,6 +203,7 @@ class HaproxyProcess:
         """Close the listening sockets, and each connection after its next response. Unlike after `finish`, the servers
         can still be changed."""
         await self.api.change("shutdown frontend web")
+        self._is_replaced = True
 
     def finish(self) -> None:
         """Let the process exit after its last connection. Includes `close`."""
@@ -241,8 +251,8 @@ class HaproxyProcess:
         pools = {backend: pool for pool, backend in config.backends_in(self._routes).items()}
         # A timeout closes a connection, and the loss of the main one would count as the end of the process.
         with contextlib.closing(await RuntimeApi.connect(self._directory, self.pid)) as api:
-            waiting, begun = await api.streams()
-            streams = [stream for stream in waiting if stream.backend in pools]
+            streams, begun = await api.streams()
+            streams = [stream for stream in streams if stream.backend in pools]
             await self._find_pages(api, [stream for stream in streams if stream.silent_s])
         # An event stream or a WebSocket may be silent for any time.
         begun |= {stream.id for stream in streams if stream.silent_s and not self._is_page.get(stream.id)}
@@ -289,15 +299,23 @@ class HaproxyProcess:
             if pool in backends
             for name, target in targets.items()
         }
-        routes = config.map_entries(desired, backends)
+        holds = config.place_holds(desired, self._backends, is_replaced=self._is_replaced)
+        retries = {
+            (backends[pool], waiting.RETRY): desired.holds[pool].retry_target for pool in holds if pool in backends
+        }
+        routes = config.map_entries(desired, backends, holds)
         await self._begin_second_tries(desired, routes)
         await self._enable_servers(servers)
+        # The server `retry` is enabled only while its routes have their marks.
+        for key in [key for key in self._servers if key[1] == waiting.RETRY and key not in retries]:
+            await self._disable_server(key)
         try:
             if self._has_tls:  # otherwise the first certificate starts a new process
                 await self._add_certificates(desired.certificates)
             await self._write_routes(routes)
+            await self._enable_servers(retries)
         finally:  # tasks leave the proxy even if it refuses a certificate
-            await self._disable_servers(servers, desired.idle_servers)
+            await self._disable_servers(servers | retries, desired.idle_servers)
         await self._remove_certificates(desired.certificates)
         if self._has_second_tries and not desired.second_tries:
             # A client that leaves between the two tries leaves an entry. A process of release 0.6.0 has no such map.
@@ -336,10 +354,14 @@ class HaproxyProcess:
         """A disabled server finishes its requests. HAProxy refuses to delete it before; a later update tries again."""
         for key in self._servers.keys() - servers.keys():
             if self._servers[key]:
-                await self.api.change(f"disable server {'/'.join(key)}")
-                self._servers[key] = False
+                await self._disable_server(key)
             elif key[1] not in idle and "Server deleted" in await self.api.request(f"del server {'/'.join(key)}"):
                 del self._servers[key]
+
+    async def _disable_server(self, key: tuple[str, str]) -> None:
+        if self._servers[key]:
+            await self.api.change(f"disable server {'/'.join(key)}")
+            self._servers[key] = False
 
     async def _write_routes(self, routes: Mapping[str, str]) -> None:
         for key, value in routes.items():

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from api.errors import Internal
+from api.types.usage import HeldRequests
 from base.starvation import Silence
-from worker.engine.networks.httpproxy import config, pages, secondtry
+from worker.engine.networks.httpproxy import config, pages, secondtry, taskerrors, waiting
 from worker.engine.networks.httpproxy.traffic import Outcomes, Responses
 
 RESPONSE_S = 10.0
@@ -176,7 +177,7 @@ class RuntimeApi:
         """Whether each server is enabled, by backend and name."""
         rows = (line.split() for line in (await self.request("show servers state")).splitlines())
         tasks = (row for row in rows if len(row) > 6 and row[0] != "#" and row[1] not in _INNER_BACKENDS)
-        return {(row[1], row[3]): not int(row[6]) & _MAINTENANCE for row in tasks}
+        return {(row[1], row[3]): not int(row[6]) & _MAINTENANCE for row in tasks if row[3] not in waiting.SERVERS}
 
     async def certificates(self) -> set[str] | None:
         """None if the process does not listen for TLS."""
@@ -204,8 +205,19 @@ class RuntimeApi:
 
     async def second_tries(self) -> dict[str, int]:
         """How many each backend has had. Empty for a process of release 0.6.0, which lacks the table."""
-        table = await self.request(f"show table {secondtry.NAME}")
-        return {backend: int(count) for backend, count in re.findall(r"key=(\S+) .*http_req_cnt=(\d+)", table)}
+        return await self._read_request_counts(secondtry.NAME)
+
+    async def task_errors(self) -> dict[str, int]:
+        """By server name."""
+        return await self._read_request_counts(taskerrors.TABLE)
+
+    async def _read_request_counts(self, name: str) -> dict[str, int]:
+        table = await self.request(f"show table {name}")
+        return {key: int(count) for key, count in re.findall(r"key=(\S+) .*http_req_cnt=(\d+)", table)}
+
+    async def held_requests(self) -> dict[str, HeldRequests]:
+        """By service ID."""
+        return waiting.parse_counts(await self.request(waiting.COMMAND))
 
     async def forget_maximums(self) -> None:
         """Totals stay."""
@@ -222,7 +234,7 @@ class RuntimeApi:
 
 def _parse_streams(listing: str) -> tuple[list[Stream], set[str]]:
     """Slow with tens of thousands of WebSockets."""
-    waiting, begun = [], set()
+    streams, begun = [], set()
     for stream in _STREAM.finditer(listing):
         request, response, front = (int(flags, 16) for flags in stream.group("request", "response", "front"))
         # An address is used again at once, but the epoch grows with each listing.
@@ -234,7 +246,7 @@ def _parse_streams(listing: str) -> tuple[list[Stream], set[str]]:
         if has_begun and (silent_s < SILENT_MIN_S or is_arriving):
             begun.add(identity)
             continue
-        waiting.append(
+        streams.append(
             Stream(
                 id=identity,
                 backend=stream["backend"],
@@ -246,7 +258,7 @@ def _parse_streams(listing: str) -> tuple[list[Stream], set[str]]:
                 silent_s=silent_s,
             )
         )
-    return waiting, begun
+    return streams, begun
 
 
 def _parse_silence(time_left: str) -> int:
@@ -264,7 +276,7 @@ def _parse_counters(lines: list[str]) -> dict[str, Counters]:
     pick = itemgetter(*map(header.index, ("pxname", "svname", *_Stat._fields)))
     by_backend: dict[str, dict[str, _Stat]] = {}
     for backend, server, *numbers in map(pick, rows):
-        if backend not in _INNER_BACKENDS:
+        if backend not in _INNER_BACKENDS and server != waiting.RETRY:
             by_backend.setdefault(backend, {})[server] = _Stat._make([int(number or 0) for number in numbers])
     return {name: _sum_counters(servers.pop("BACKEND", _Stat()), servers) for name, servers in by_backend.items()}
 

@@ -52,6 +52,7 @@ _IS_PAGE: Final = "{ status 200 } { res.fhdr(content-type) -i -m beg text/html }
 BACKEND: Final = f"""
 backend {NAME}
   stick-table type string len 200 size 100k store http_req_cnt
+  no option abortonclose
   http-request set-header X-Shoal-Request %[uuid]
   acl not_repeated res.hdr(x-shoal-missed) -m found
   http-response set-log-level silent unless not_repeated

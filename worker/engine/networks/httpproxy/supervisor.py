@@ -23,7 +23,7 @@ import msgspec
 from api.errors import Internal, ShoalError
 from api.types.dataplane import OverlayService
 from api.types.httpproxy import HostCertificate, HttpListeners, HttpUsers
-from api.types.usage import ProxyUsage, RequestCounts
+from api.types.usage import HeldRequests, ProxyUsage, RequestCounts
 from base.oldcode import replaced_files
 from base.supervise import OnFailure, TaskOwner
 from base.taskhealth import mark_busy
@@ -31,10 +31,12 @@ from base.unprivileged import User
 from worker.engine.networks.httpproxy import config, floating, probe
 from worker.engine.networks.httpproxy.certificates import CertificateFiles
 from worker.engine.networks.httpproxy.desired import Desired, derive, service_of
+from worker.engine.networks.httpproxy.holds import Holds
 from worker.engine.networks.httpproxy.logfiles import LogFiles
 from worker.engine.networks.httpproxy.logreceiver import LogReceiver, listen
 from worker.engine.networks.httpproxy.process import HaproxyProcess, launch
 from worker.engine.networks.httpproxy.runtimeapi import Counters, HealthChecks
+from worker.engine.networks.httpproxy.taskerrors import TaskErrors
 from worker.engine.networks.httpproxy.traffic import Traffic
 from worker.engine.networks.httpproxy.users import UserFiles
 
@@ -91,6 +93,7 @@ class HttpProxy:
         self._certificates = CertificateFiles(self._directory)
         self._users = UserFiles(self._directory)
         self._desired = Desired()
+        self._holds = Holds()
         self._adopted = False
         self._departing_until_s = 0.0
         self._draining = False
@@ -102,6 +105,9 @@ class HttpProxy:
         self._error = ""
         self._retry_s = 0.0
         self._counters: dict[str, Counters] = {}
+        self._held: dict[str, HeldRequests] = {}
+        """By service id."""
+        self._task_errors = TaskErrors()
         self._traffic = Traffic()
         self._traffic_due_s = 0.0
         self._code_due_s = 0.0
@@ -117,13 +123,20 @@ class HttpProxy:
         if self._assignment is None:
             return None
         error = self._error or next(iter(self._certificates.rejected.values()), "")
-        counts: dict[str, RequestCounts] = {}
+        # A request that has waited in vain has not reached its route's backend.
+        counts = {service_id: RequestCounts(held.refused, held.refused) for service_id, held in self._held.items()}
         for pool, pool_counters in self._counters.items():
             requests, errors = counts.get(service_of(pool), (0, 0))
             counts[service_of(pool)] = RequestCounts(requests + pool_counters.requests, errors + pool_counters.errors)
         unreachable = {service_of(pool) for pool in self._unreachable if self._desired.servers.get(pool)}
-        routes = self._traffic.report(self._desired.servers)
-        return ProxyUsage(error=error, services=counts, unreachable=sorted(unreachable), routes=routes)
+        return ProxyUsage(
+            error=error,
+            services=counts,
+            unreachable=sorted(unreachable),
+            routes=self._traffic.report(self._desired.servers),
+            held=self._held,
+            task_errors=self._task_errors.by_task,
+        )
 
     async def apply(self, assignment: Assignment | None) -> None:
         """On return, no new request goes to a task that is not serving. None stops the proxy. Failures are reported by
@@ -279,7 +292,7 @@ class HttpProxy:
             log.warning("cannot adopt the running HTTP proxy, replacing it pid=%d error=%r", process.pid, error)
             await process.kill()
         else:
-            self._current = process
+            self._current, self._holds = process, process.holds()
 
     async def _apply_assignment(self, assignment: Assignment) -> None:
         routed = [service.http for service in assignment.services if service.http]
@@ -311,7 +324,11 @@ class HttpProxy:
             self._receiver = LogReceiver(self._log_socket, self._access_log)
 
     def _derive_desired_state(self, assignment: Assignment) -> None:
-        self._desired = derive(assignment.services, assignment.listeners, self._certificates.ids, self._users.lines)
+        hold_ends_s = self._holds.advance(assignment.services, time.time())
+        self._desired = derive(
+            assignment.services, assignment.listeners, self._certificates.ids, self._users.lines, hold_ends_s
+        )
+        self._task_errors.learn_tasks(self._desired.task_ids)
         tasks = [task for service in assignment.services for task in service.tasks]
         self._desired.is_cut_off = assignment.is_cut_off
         # Routes without any task, such as a maintenance page, need no other node.
@@ -362,6 +379,8 @@ class HttpProxy:
         try:
             counters = await process.counters()
             await self._read_traffic(process, counters)
+            self._held = await process.api.held_requests()
+            self._task_errors.read(await process.api.task_errors())
         except OSError as error:
             await self._kill_current(error)
             self._changed.set()
@@ -418,7 +437,7 @@ class HttpProxy:
         if previous is not None:
             await self._retire_process(previous)
         self._close_sockets(keep=(listeners.http_port, listeners.https_port) if https else (listeners.http_port,))
-        self._current, self._counters = HaproxyProcess.find(self._directory), {}
+        self._current, self._counters, self._held = HaproxyProcess.find(self._directory), {}, {}
         self._traffic.start_process()
         if self._current is None:
             raise Internal(f"{program} exited right after its start")
@@ -450,6 +469,7 @@ class HttpProxy:
             await asyncio.to_thread(shutil.rmtree, self._directory)
         self._certificates, self._users = CertificateFiles(self._directory), UserFiles(self._directory)
         self._error, self._retry_s, self._counters, self._unreachable = "", 0.0, {}, set()
+        self._holds, self._held, self._task_errors = Holds(), {}, TaskErrors()
 
     async def _close_receiver(self) -> None:
         receiver, self._receiver = self._receiver, None
