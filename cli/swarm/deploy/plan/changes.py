@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client, segment
 from api.errors import InvalidArgument, ShoalError
+from api.rules.labels import httplabels
 from api.rules.labels.origin import inherit_origin
 from api.rules.labels.references import files_of
 from api.rules.specs.specdiff import describe_file_differences, with_same_run
@@ -165,7 +166,8 @@ class Comparison:
             return ["    it stays stopped, and gets this change with shoal start"]
         if not result.effect:
             return []
-        nodes = self._get_nodes() if service.spec.mode.on_each_node else []
+        needs_nodes = service.spec.mode.on_each_node or httplabels.HOST in service.spec.labels
+        nodes = self._get_nodes() if needs_nodes else []
         outage = plantext.describe_outage(
             result.before, service, nodes, advises=self.stack.is_from_file, listens=result.listens
         )

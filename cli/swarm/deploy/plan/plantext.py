@@ -7,18 +7,21 @@ from typing import Final
 
 from api.rules.labels import httplabels, publishing
 from api.types.datarecords import SLOT
+from api.types.httpproxy import WAIT_S
 from api.types.labels import CANARY, MESH, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import has_writable_data, repository_of
 from api.types.swarm import HOST_NETWORK, Mount, PortConfig, ServiceSpec, UpdateConfig
 from api.types.swarm_views import NodeView
-from base.text import parse_whole_number
+from base.text import parse_release_series, parse_whole_number
 from cli.swarm.deploy.model import DATABASE_IMAGES, IMAGE, StackService, mounts_of
 from cli.swarm.deploy.nodes import possible_nodes
 from cli.swarm.deploy.swarm import replicas_of
 
 NAMES_MAX: Final = 5
 START_FIRST: Final = "set deploy.update_config.order: start-first"
+_WAITS_SINCE: Final = (0, 11)
+"""The first release whose proxy lets requests wait."""
 _NODE_LINE: Final = re.compile(r"run (?P<service>\S+) on (?P<node>[^,]+), for (?P<reason>.*)", re.DOTALL)
 _BIND_MOUNT: Final = "its bind mount"
 
@@ -53,7 +56,7 @@ def describe_outage(
     before: ServiceSpec, service: StackService, nodes: Sequence[NodeView], *, advises: bool, listens: bool = False
 ) -> str:
     """For an update that replaces the tasks: an indented line that names the addresses which no task serves meanwhile.
-    Empty if there are none. `advises`: the line also says which key of the file avoids that.
+    Empty if there are none. `advises`: the line also says which key of the file avoids an outage.
     `listens`: the present tasks have a port open, so other services may call them by name."""
     after = service.spec
     config = after.update_config or UpdateConfig()
@@ -72,14 +75,25 @@ def describe_outage(
         addresses = [after.name]
     if not addresses:
         return ""
-    subject = f"{_format_names(addresses)} {'is' if len(addresses) == 1 else 'are'}"
+    waiting = [host for host in _list_waiting_hosts(after, nodes) if host in addresses]
+    down = [address for address in addresses if address not in waiting]
+    effects = [f"requests for {_format_names(waiting)} wait meanwhile, for up to {WAIT_S} s"] if waiting else []
+    if down:
+        effects.append(f"{_format_names(down)} {'is' if len(down) == 1 else 'are'} down meanwhile")
     if tasks > 1:
-        line = f"    {subject} down meanwhile, because all tasks stop at once"
-        advice = "To avoid that, set deploy.update_config.parallelism: 1"
+        reason, advice = "all tasks stop at once", "To avoid that, set deploy.update_config.parallelism: 1"
     else:
-        line = f"    {subject} down meanwhile, because its update order is stop-first"
-        advice = _advice_for_one_task(after)
-    return f"{line}. {advice}" if advises else line
+        reason, advice = "its update order is stop-first", _advice_for_one_task(after)
+    line = f"    {', and '.join(effects)}, because {reason}"
+    return f"{line}. {advice}" if advises and down else line
+
+
+def _list_waiting_hosts(spec: ServiceSpec, nodes: Sequence[NodeView]) -> list[str]:
+    """The host names whose requests wait for the next task. Any node may get them, or become the leader."""
+    if any(() < parse_release_series(node.description.engine.engine_version) < _WAITS_SINCE for node in nodes):
+        return []
+    routes = (route for route in httplabels.routes(spec.labels) if not route.policy.maintenance)
+    return list(dict.fromkeys(host for route in routes for host in route.hosts))
 
 
 def describe_opened_ports(before: ServiceSpec | None, after: ServiceSpec) -> Iterator[str]:

@@ -20,11 +20,13 @@ from tests.unit.cli.deploy.test_translation import bind, stack_of
 PORT = {"target": 80, "published": "8080"}
 UPLOADS = {"volumes": [{"type": "volume", "source": "uploads", "target": "/uploads"}]}
 ROUTE = {"labels": {"shoal.http.host": "notes.test", "shoal.http.port": "80"}}
+WAITS = "requests for notes.test wait meanwhile, for up to 75 s"
 
 
-def node(name, role):
+def node(name, role, release="0.11.0"):
     view = {"ID": f"id-{name}", "Version": {"Index": 1}, "CreatedAt": "", "UpdatedAt": "", "Status": {}}
-    return msgspec.convert(view | {"Spec": {"Role": role}, "Description": {"Hostname": name}}, NodeView)
+    description = {"Hostname": name, "Engine": {"EngineVersion": release}}
+    return msgspec.convert(view | {"Spec": {"Role": role}, "Description": description}, NodeView)
 
 
 NODES = [node("m1", "manager"), node("w1", "worker"), node("w2", "worker")]
@@ -84,17 +86,25 @@ def updated_with(replicas=1, **config):
 @pytest.mark.parametrize(
     ("keys", "subject", "advice"),
     [
-        (UPLOADS | ROUTE, "notes.test is", "never with a database, set deploy.update_config.order: start-first"),
-        (UPLOADS | ROUTE | {"ports": [PORT]}, "notes.test, port 8080 are", "order: start-first"),
+        (UPLOADS | {"ports": [PORT]}, "port 8080 is", "with a database, set deploy.update_config.order: start-first"),
+        (UPLOADS | ROUTE | {"ports": [PORT]}, f"{WAITS}, and port 8080 is", "order: start-first"),
         (UPLOADS | {"image": "postgres:17", "ports": [PORT]}, "port 8080 is", "allows no second task on its data"),
-        (ROUTE | updated_with(order="stop-first"), "notes.test is", "order: start-first"),
-        (ROUTE | updated_with(3, order="stop-first", parallelism=0), "notes.test is", "parallelism: 1"),
+        ({"ports": [PORT]} | updated_with(order="stop-first"), "port 8080 is", "order: start-first"),
+        ({"ports": [PORT]} | updated_with(3, order="stop-first", parallelism=0), "port 8080 is", "parallelism: 1"),
         ({"ports": [PORT | {"mode": "host"}]}, "port 8080 is", "allows no second task on its node"),
     ],
 )
 def test_an_update_that_stops_all_tasks_first_names_the_outage(keys, subject, advice):
     assert outage(keys).startswith(f"    {subject} down meanwhile")
     assert outage(keys).endswith(advice)
+
+
+def test_the_requests_of_a_route_wait_once_all_nodes_can_let_them():
+    assert outage(UPLOADS | ROUTE) == f"    {WAITS}, because its update order is stop-first"
+    all_at_once = ROUTE | updated_with(3, order="stop-first", parallelism=0)
+    assert outage(all_at_once) == f"    {WAITS}, because all tasks stop at once"
+    mixed = [*NODES, node("w3", "worker", "0.10.0")]
+    assert outage(UPLOADS | ROUTE, nodes=mixed).startswith("    notes.test is down meanwhile")
 
 
 @pytest.mark.parametrize(
@@ -115,7 +125,7 @@ def test_an_update_that_keeps_a_task_or_has_no_address_names_none(keys):
 def test_the_outage_depends_on_what_runs_now():
     assert outage(UPLOADS | ROUTE, before=UPLOADS) == ""
     assert outage(UPLOADS | ROUTE, before=UPLOADS | ROUTE | updated_with(2)) == ""
-    assert "is down" in outage(UPLOADS | ROUTE | {"deploy": {"mode": "global"}}, nodes=NODES[:1])
+    assert WAITS in outage(UPLOADS | ROUTE | {"deploy": {"mode": "global"}}, nodes=NODES[:1])
 
 
 def test_the_warning_for_start_first_names_the_keys_of_a_file():
