@@ -8,6 +8,7 @@ from api.errors import NotFound
 from api.types import usage
 from api.types.wireguard import WireGuardReport
 from tests.simulation.system import visitors
+from tests.simulation.system.proxy import Proxy
 
 HANGS = "hangs"
 
@@ -19,6 +20,7 @@ class Networks:
         self._host, self._world = host, world
         self._requests, self._counted_s = {}, 0.0
         self.overlays, self.services = {}, {}
+        self.proxy = Proxy(world)
         self.wireguard_plan = None
         self.refresh_description = None
 
@@ -40,6 +42,7 @@ class Networks:
                 self._host.network.tunnels[self.wireguard_plan.address.partition("/")[0]] = self._host
             if self.wireguard_report() != before:
                 self.refresh_description()
+        self.proxy.apply(self.routed())
         self._world.observer.routes_changed(self._host)
         return True
 

@@ -23,6 +23,7 @@ from tests.simulation.system import (  # noqa: F401 - they add steps
     stopsteps,
     valuesteps,
     verdictsteps,
+    waitsteps,
 )
 from tests.simulation.system.faults import FAULTS
 from tests.simulation.system.observer import INTERNAL_ERROR
@@ -54,6 +55,8 @@ def draw(seed):
         return membersearch.draw(seed, rng)
     if defaultbackups.is_drawn(seed):
         return defaultbackups.draw(rng)
+    if waitsteps.is_drawn(seed):
+        return waitsteps.draw(rng)
     share, with_faults = rng.choice([0.2, 0.35, 0.6]), rng.random() < 0.65
     known = [name for name in STEPS if seed >= FIRST_SEEDS[name]]
     names = [name for name in known if rng.random() < share and (with_faults or name not in FAULTS)] or ["deploy"]
