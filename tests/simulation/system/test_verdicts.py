@@ -2,13 +2,18 @@
 
 import pytest
 
-from tests.simulation.system import evidence, verdicts
+from tests.simulation.system import evidence
 from tests.simulation.system.processes import play, simulate
+from tests.simulation.system.verdicts import addresses, crashes, interruptions, migrations, routeports
+
+MODULES = {
+    case: module for module in (crashes, addresses, migrations, routeports, interruptions) for case in module.CASES
+}
 
 
-@pytest.mark.parametrize("case", verdicts.CASES)
+@pytest.mark.parametrize("case", MODULES)
 def test_a_deployment_gets_the_expected_verdict(case):
-    done = play(verdicts, case)
+    done = play(MODULES[case], case)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
