@@ -136,7 +136,7 @@ BROKEN = {
     "wrong ALLOWED_HOSTS": Row(app(ROUTE), {"app": env(ALLOWED_HOSTS="other.test")}, ("400 Bad Request",)),
     "an empty document root": Row(files(BUILD), files("mkdir /www"), ("403 Forbidden",)),
     "a missing document root": Row(files(BUILD), files("true"), ("404 Not Found",), ("--atomic",)),
-    "500 behind a port": Row(app(DECLARED_PORT), {"app": env(STATUS=500)}, ("500 Internal",)),
+    "500 behind a port, with a volume": Row(app(DECLARED_PORT, SHARED_FILES), GIVES_500, ("500 Internal",)),
     "502 through nginx with a port": Row(behind_nginx(django(CHECK), PORT_80), LOOPBACK, ("502 Bad Gateway",)),
     "a worker that crashes after 7 s": with_worker(
         "sleep 7; python3 -c 'import missing'", prints=(CRASHED, "ModuleNotFoundError"), versions={"worker": "1"}
@@ -158,22 +158,34 @@ BROKEN = {
         {"app": env(PASSWORD="wrong"), "db": database()},
         versions={"app": "1", "worker": "1", "db": "2"},
     ),
-    "502 through a routed nginx": Row(
-        behind_nginx(django(CHECK), ROUTE), LOOPBACK, ("502 Bad Gateway", "the app has loaded version 2")
-    ),
 }
 """The deployment fails, and the earlier version serves again."""
 
 BRIEF = {
     "php-fpm with a wrong password": Row(php_site(), {"app": env(PASSWORD="wrong")}, ("refuses the password",)),
-    "500 behind nginx": Row(behind_nginx(django(), ROUTE), GIVES_500),
-    "500 behind nginx, with a check": Row(behind_nginx(django(PORT_CHECK), ROUTE), GIVES_500),
-    "500 behind a password, with a volume": Row(app(ROUTE, PASSWORD, SHARED_FILES), GIVES_500, ("its access rule",)),
-    "500 on a route with a volume and a check": Row(app(ROUTE, SHARED_FILES, PORT_CHECK), GIVES_500),
+    "500 behind nginx with a port": Row(behind_nginx(django(), PORT_80), GIVES_500),
 }
 """As `BROKEN`, and visitors get errors for a limited time."""
 
+_LOCKING = "exec 9>/www/lock; python3 -c 'import fcntl; fcntl.flock(9, fcntl.LOCK_EX)'"
+_ONLY_API = PROXY.replace("/ {", "/api/ {")
 HELD = {
+    "500 behind a port": Row(app(PORT_8000), GIVES_500, ("port 8000 gives 500",)),
+    "500 behind nginx": Row(behind_nginx(django(), ROUTE), GIVES_500, ("port 8000 gives 500",)),
+    "500 behind nginx, with a check": Row(behind_nginx(django(PORT_CHECK), ROUTE), GIVES_500),
+    "502 through a routed nginx": Row(
+        behind_nginx(django(CHECK), ROUTE), LOOPBACK, ("502 Bad Gateway", "the app has loaded version 2")
+    ),
+    "502 only below a path": Row(
+        behind_nginx(django(), ROUTE, locations=_ONLY_API, before=BUILD), LOOPBACK, path="/api/"
+    ),
+    "500 behind a password, with a volume": Row(app(ROUTE, PASSWORD, SHARED_FILES), GIVES_500, ("gets no traffic",)),
+    "500 on a route with a volume and a check": Row(app(ROUTE, SHARED_FILES, PORT_CHECK), GIVES_500),
+    "a lock that the old task holds": Row(
+        app(PORT_8000, SHARED_FILES, START_FIRST, before=_LOCKING),
+        prints=("order: stop-first",),
+        flags=("--timeout=60",),
+    ),
     "500 on a route": Row(app(ROUTE), GIVES_500, ("500",)),
     "500 on a route with a check": Row(app(ROUTE, PORT_CHECK), GIVES_500, ("500",)),
     "500 behind a password": Row(app(ROUTE, PASSWORD), GIVES_500, ("500",)),
@@ -186,15 +198,14 @@ HELD = {
 """As `BROKEN`, and no request fails."""
 
 UNNOTICED = {
-    "502 only below a path": Row(
-        behind_nginx(django(), ROUTE, locations=PROXY.replace("/ {", "/api/ {"), before=BUILD), LOOPBACK, path="/api/"
+    "502 only below a path, with a volume": Row(
+        behind_nginx(django(SHARED_FILES), ROUTE, locations=_ONLY_API, before=BUILD), LOOPBACK, path="/api/"
     ),
-    "500 behind a port that is not declared as HTTP": Row(app(PORT_8000), {"app": env(STATUS=500)}),
+    "500 behind a port that is not declared as HTTP, with a volume": Row(app(PORT_8000, SHARED_FILES), GIVES_500),
 }
 """These are in docs/KNOWN-ISSUES.md."""
 
 _NO_HTTP = program("exec nc -ll -p 80 -e echo version $VERSION", 80, PORT_80, {"init": True})
-_LOCKING = "exec 9>/www/lock; python3 -c 'import fcntl; fcntl.flock(9, fcntl.LOCK_EX)'"
 _HAS_FOUND_ITSELF = "nslookup -type=a tasks.app. | grep -qw $$(hostname -i)"
 _COUNTING = f"n=0; until {_HAS_FOUND_ITSELF}; do sleep 1; [ $$((n += 1)) -lt 40 ] || exit 1; done"
 HARMLESS = {
@@ -210,9 +221,7 @@ HARMLESS = {
     "an error on purpose": Row(app(ROUTE), {"app": env(STATUS=410)}, ("410",), (ALLOW,)),
     "a 400 behind a port": Row(app(DECLARED_PORT), {"app": env(ALLOWED_HOSTS="shop.test")}),
     "a port 80 without HTTP": Row({"app": _NO_HTTP}),
-    "a lock that the old task holds": Row(
-        app(PORT_8000, SHARED_FILES, START_FIRST, before=_LOCKING), flags=("--timeout=60",)
-    ),
+    "a lock, with stop-first": Row(app(PORT_8000, SHARED_FILES, before=_LOCKING)),
     "a change beside a worker that was broken before": Row(
         app(ROUTE) | {"worker": worker("sleep 7; exit 1", UNCHANGED)}
     ),
