@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from api.rules.rollout import oldtasks
 from api.rules.rollout.addresscheck import READ_S, wait_beside_watch, wait_for_old_tasks
 from api.rules.rollout.decision import FIRST_START_S, Decision
+from api.rules.rollout.oldtasks import OLD_TASKS_S
 from api.rules.rollout.reasons import Code, Reason
 from api.rules.rollout.returning import why_staying
 from api.rules.rollout.state import Fail, Question, Stage, Step
@@ -81,6 +81,5 @@ def watch_workers(decision: Decision) -> Step:
             remaining_s = max(remaining_s, since + WORKER_S - decision.now)
     if remaining_s > 0 and decision.now <= state.workers_deadline:
         return wait_beside_watch(decision, min(READ_S, remaining_s), remaining_s)
-    state.stage = Stage.OLD_TASKS
-    oldtasks.begin_wait(state, decision.now)
+    state.stage, state.old_tasks_deadline = Stage.OLD_TASKS, decision.now + min(decision.terms.timeout_s, OLD_TASKS_S)
     return wait_for_old_tasks(decision)

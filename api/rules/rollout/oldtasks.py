@@ -14,10 +14,6 @@ OLD_TASKS_S: Final = 60.0
 """A `stop_grace_period` can be hours."""
 
 
-def begin_wait(state: DeploymentState, now: float) -> None:
-    state.old_tasks_deadline = now + min(state.terms.timeout_s, OLD_TASKS_S)
-
-
 def list_awaited(state: DeploymentState, services: Mapping[str, Seen], now: float) -> list[str]:
     """Returns the services whose old tasks may still respond behind an address. Nothing calls a worker, and the proxy
     sends no request to a task that has lost its traffic."""

@@ -24,7 +24,7 @@ def check_after_restoration(decision: Decision) -> Step:
         )
         state.stage, state.restorable, state.live_at = Stage.RECHECK, restorable, decision.now
         state.begin_tries()
-        oldtasks.begin_wait(state, decision.now)
+        state.old_tasks_deadline = min(decision.now + oldtasks.OLD_TASKS_S, state.recheck_deadline)
         state.writers, state.silent_until, state.streaks = frozenset(), 0.0, {}
         # An earlier version without a health check may still be starting.
         state.reports_at = decision.now + (pagestatus.ERROR_S if seen.has_restored else 0)

@@ -280,6 +280,12 @@ ROWS = {
     "an old backend is awaited for a minute at most": Row(
         {"api": Program(old_task_exits_at=inf)}, WORKED, SUCCEEDS, (65, 67)
     ),
+    "and not after the time limit": Row(
+        {"api": Program(WITH_DATA, runs_at=inf, old_task_exits_at=inf)},
+        WORKED,
+        [("Fail", Code.SERVICE_FAILED, Code.LEFT_RUNNING), WORKS],
+        (600, 603),
+    ),
     "the old task of a route is not awaited": Row(
         {"web": Program(replace(UPDATED, has_route=True), old_task_exits_at=inf)}, WORKED, SUCCEEDS
     ),
