@@ -16,6 +16,7 @@ from api.types.readiness import (
     DATA_QUIET_S,
     NO_RESPONSE,
     NO_SERVER_ERROR,
+    RESPONSE_S,
     ComparedPage,
     HeldTimes,
     PortCheck,
@@ -25,6 +26,8 @@ from base.clock import NS
 
 STEADY_NS: Final = 5 * NS
 """While two versions of another service share its traffic, one good response may be luck."""
+SILENT_NS: Final = (pagestatus.TRIES - 1) * RESPONSE_S * NS
+"""After the first request without a response. gunicorn accepts connections while its workers still load the program."""
 WRITING_NS: Final = (DATA_QUIET_S + 5) * NS
 """Data that still counts as changing this long after the first error was written since, and not only at the start."""
 
@@ -78,7 +81,8 @@ def status_while_held(
     if check.is_alone and not has_failed:
         # A silent page may be calling its own URL, which the proxy holds. An excuse may last longer than requests wait.
         has_waited = now_ns >= max(start_period_end_ns, held.since) + tolerance_ns
-        if error.status == NO_RESPONSE or (is_excused and has_waited):
+        is_silent = error.status == NO_RESPONSE and now_ns - held.unavailable_since >= SILENT_NS
+        if is_silent or (is_excused and has_waited):
             return None
     if has_failed or (not is_excused and now_ns - held.error_since >= tolerance_ns):
         return replace(status, err=text, port_check=PortCheck.FAILED, held=held)
