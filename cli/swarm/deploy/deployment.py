@@ -152,9 +152,8 @@ class Deployment:
         if not isinstance(verdict, LiveButBroken):
             output.warn(*driver.rollout.list_warnings())
         if not self._options.detach:
-            rows = summary.report(
-                self._client, plan.stack, plan.changed - plan.stopped, waits=not driver.state.terms.checked
-            )
+            changed, new_tasks = plan.changed - plan.stopped, driver.rollout.list_new_tasks()
+            rows = summary.report(self._client, plan.stack, changed, new_tasks, waits=not driver.state.terms.checked)
         rows += summary.list_idle(plan)
         rows += [(withdrawal.subject, f"is no longer {withdrawal.what}") for withdrawal in self.planner.withdrawals]
         is_untried = self._options.detach or bool(plan.replaced & plan.stopped)

@@ -3,6 +3,9 @@ a process of its own."""
 
 import sys
 from dataclasses import replace
+from unittest import mock
+
+import msgspec
 
 from tests.simulation.system import behaviors, lastingfaults, visitors
 from tests.simulation.system.cases import play_case
@@ -262,6 +265,22 @@ async def a_promotion_that_breaks_the_site_is_no_success(user):
         assert request(world) == 200
         await remove_stack(user)
     await deploy(user, WEB)
+
+
+@case
+async def the_summary_counts_the_errors_of_only_the_new_version(user):
+    world, networks = user.world, user.world.hosts["m1"].networks
+    errors = {"1": 7, "2": 0, "3": 12}
+
+    def report_errors(report=networks.http_proxy_usage):
+        tasks = {found.name.rpartition(".")[2]: found.env["SETTING"] for found in world.containers(WEB.full_name)}
+        return msgspec.structs.replace(report(), task_errors={key: errors[setting] for key, setting in tasks.items()})
+
+    await start_with(user, WEB)
+    with mock.patch.object(networks, "http_proxy_usage", report_errors):
+        assert "5xx" not in await deploy(user, replace(WEB, setting=2))
+        output = await deploy(user, replace(WEB, setting=3, check_interval="30s"))
+    assert "its new version has given visitors 12 responses with a 5xx" in output, output
 
 
 @case

@@ -141,6 +141,10 @@ class Rollout:
         }
         return [f"{name}: {progress.missing}" for name, progress in excused.items() if progress.missing]
 
+    def list_new_tasks(self) -> set[str]:
+        """Returns the IDs of the running tasks that it has started."""
+        return {run.partition(".")[0] for seen in self.seen.values() for run in seen.progress.fresh}
+
     def list_unsent(self) -> list[str]:
         return sorted(self.plan.changed - self.submitted.keys())
 

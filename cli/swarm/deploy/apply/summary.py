@@ -47,8 +47,11 @@ _REASONS: Final = {
 Row = tuple[str, str]
 
 
-def report(client: Client, stack: Stack, changed: Collection[str], *, waits: bool) -> list[Row]:
-    """Returns subjects, each with its state. An error only shortens the report. `waits`: as `_fetch_responses`."""
+def report(
+    client: Client, stack: Stack, changed: Collection[str], new_tasks: Collection[str], *, waits: bool
+) -> list[Row]:
+    """Returns subjects, each with its state. An error only shortens the report. `new_tasks`: their IDs. `waits`: as
+    `_fetch_responses`."""
     poll = Poll(CERTIFICATE_S if waits else 0)
     read_nodes = cache(partial(client.get, "/nodes", list[NodeView]))
     read_firewalls = cache(partial(firewalls.read, client))
@@ -65,7 +68,7 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, waits: boo
             if is_changed and replicas_of(spec, None) and not spec.mode.is_job:
                 ports.append(partial(_closed_ports, client, spec.name))
         if httplabels.routes(spec.labels):
-            urls.append(partial(_urls, client, spec, poll))
+            urls.append(partial(_urls, client, spec, new_tasks, poll))
         if is_changed and stops.takes_requests(spec):
             killed.append(partial(_killed_tasks, client, spec))
     parts = [*data, *urls, *ports, *killed]
@@ -124,12 +127,21 @@ def _killed_tasks(client: Client, spec: ServiceSpec) -> list[Row]:
     return [(spec.name, text)] if text else []
 
 
-def _urls(client: Client, spec: ServiceSpec, poll: Poll) -> list[Row]:
+def _urls(client: Client, spec: ServiceSpec, new_tasks: Collection[str], poll: Poll) -> list[Row]:
     responses, route = _fetch_responses(client, spec.name, poll)
     if route is None:
         return []
     routes = httplabels.routes(spec.labels)
-    return [(response.url, describe_response(response, route, routes)) for response in responses]
+    rows = [(response.url, describe_response(response, route, routes)) for response in responses]
+    return [*rows, *describe_visitors_errors(route, new_tasks)]
+
+
+def describe_visitors_errors(route: RouteReport, new_tasks: Collection[str]) -> list[Row]:
+    """The check tries only the first page. The count decides nothing, because a crawler may cause all of them."""
+    count = sum(errors for task_id, errors in route.task_errors.items() if task_id in new_tasks)
+    what = "1 response" if count == 1 else f"{count} responses"
+    text = f"its new version has given visitors {what} with a 5xx; see shoal logs --access {route.service}"
+    return [(route.service, text)] if count else []
 
 
 def _fetch_responses(client: Client, service: str, poll: Poll) -> tuple[list[UrlResponse], RouteReport | None]:
