@@ -132,7 +132,7 @@ class Networks:
         container = next((found for found in self._world.containers() if found.name in names), None)
         if container is None or not visitors.accepts_at(container, request.port):
             return 502
-        if container.env.get("FAILS") == visitors.WITH_500_FOR_VISITORS and not any(
+        if container.env.get("FAILS") in visitors.ONLY_FOR_VISITORS and not any(
             task.serving for service in services for task in service.tasks if task.name == container.name
         ):
             return 200

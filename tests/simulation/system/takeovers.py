@@ -92,8 +92,8 @@ async def the_leader_rolls_back_a_missing_page_and_a_500_behind_a_port(user):
     await start_with(user, WEB, api)
     await abandon(
         user,
-        replace(BROKEN, fails=visitors.WITH_404, order="stop-first"),
-        replace(api, fails=visitors.WITH_500),
+        replace(BROKEN, fails=visitors.WITH_404_FOR_VISITORS, order="stop-first"),
+        replace(api, fails=visitors.WITH_500_FOR_VISITORS),
         updates=2,
     )
     revision = await await_leader(user.world)

@@ -19,6 +19,8 @@ WITH_401 = "with 401"
 WITH_LOOP = "with a loop"
 WITH_500_FOR_VISITORS = "with 500 once it has traffic"
 """So its node does not hold the task, and only the verdict finds the error."""
+WITH_404_FOR_VISITORS = "with 404 once it has traffic"
+ONLY_FOR_VISITORS = (WITH_500_FOR_VISITORS, WITH_404_FOR_VISITORS)
 WITH_503 = "with 503"
 WHILE_WARMING_UP = "with 503 for 40 s"
 FOR_45_S = "with 500 for 45 s"
@@ -33,7 +35,7 @@ HANGS, HANG_S = 599, 30
 _AT_LOGIN = {WITH_LOGIN: 200, BEHIND_LOGIN: 500}
 _FIRST_ERRORS = {WHILE_WARMING_UP: (503, 40), FOR_45_S: (500, 45)}
 _STATUSES = {WITH_500_FOR_VISITORS: 500, WITH_503: 503, WITH_500: 500, WITH_404: 404, WITH_401: 401, WITH_LOOP: 302}
-_STATUSES[BY_HANGING] = HANGS
+_STATUSES |= {BY_HANGING: HANGS, WITH_404_FOR_VISITORS: 404}
 AFTER_12_S = "after 12 s"
 CRASH_S = 12.0
 
