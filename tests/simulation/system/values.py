@@ -73,7 +73,7 @@ async def errors_after_a_new_value_count_from_the_end_of_the_watch(user):
         command = await user.world.shoal("env", "set", "API_KEY=second", "UNUSED=1", f"--stack={STACK}")
         assert command.status == 0, command.output
         assert "UNUSED" in "".join(command.output.splitlines()[-3:]), command.output
-        assert "(500 Internal Server Error)" in command.output, command.output
+        assert "gives 500 Internal Server Error" in command.output, command.output
         user.world.project = replace(user.world.project, services=(verdicts.WEB_WITH_DATA,))
 
 
