@@ -63,10 +63,9 @@ class ProxyUsage(Record, frozen=True, kw_only=True):
     """By service id, since the start of the proxy's process."""
     unreachable: list[str] = []
     """The ids of the services whose tasks accepted no connection for the latest requests."""
-    routes: list[RouteTraffic] | None = None
-    """Always a list. It is sent also when it is empty, because a leader of 0.9.0 misreads a report without it."""
+    routes: list[RouteTraffic] = []
     held: dict[str, HeldRequests] = {}
-    """As `services`."""
+    """By service id, since the start of the proxy's process."""
     task_errors: dict[str, int] = {}
     """See `RouteReport`."""
 

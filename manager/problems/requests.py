@@ -366,7 +366,7 @@ def _site_names_of(service: Service) -> dict[str, str]:
 
 
 def _traffic_by_route(proxy: ProxyUsage) -> dict[RouteKey, RouteTraffic]:
-    return {(route.service_id, route.route): route for route in proxy.routes or ()}
+    return {(route.service_id, route.route): route for route in proxy.routes}
 
 
 def _traffic_increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraffic:
