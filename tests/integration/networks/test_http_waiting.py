@@ -109,6 +109,7 @@ def test_requests_wait_for_the_next_task_and_arrive_once(run):
         assert [pair for pair in json.loads(body)["headers"] if pair[0].startswith(("x-shoal", "x-forwarded-for"))] == [
             ["x-forwarded-for", "127.0.0.1"]
         ]
+        assert ["connection", "close"] in json.loads(body)["headers"]
         assert sorted(node.received) == ["GET /0", "GET /2", "GET /4", "POST /1", "POST /3"]
         entries = await node.read_whole_log(URL, 5)
         assert [(entry.status, entry.task, entry.reason) for entry in entries] == [(200, "shop.3", "")] * 5

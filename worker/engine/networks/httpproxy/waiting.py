@@ -81,11 +81,13 @@ _COUNT_BY_POOL: Final = """\
 # A request from the server `retry` has the headers of its client, and may have lost its prefix.
 # Only the first `track-sc0` applies. So the rate limit, which each request has passed, does not refuse them as a burst.
 # A request that crashes every task must not be held and sent again without end.
+# The burst must leave no idle connections: HAProxy needs seconds to close many, and a POST fails if the task is first.
 _FRONTEND: Final = """
 frontend resumed
   bind unix@{chroot}/waited.sock name waited uid {user} mode 600
   bind unix@{chroot}/retried.sock name retried uid {user} mode 600
   bind unix@{chroot}/stripped.sock name stripped uid {user} mode 600
+  option http-server-close
   http-request set-var(txn.waited_before) req.hdr_val(x-shoal-waited) if {{ so_name -m str waited }}
   http-request set-var(txn.waited) var(txn.waited_before)
   http-request del-header x-shoal-waited
