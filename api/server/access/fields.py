@@ -147,7 +147,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "httpproxy.NamedRouteReport": Fields("Name Urls Port Options"),
     "httpproxy.ProxyReport": Fields("Node State", Error=mask_error),
     "httpproxy.RouteReport": Fields(
-        "Service Urls Port TLS Certificates Requests Errors Unavailable Options NamedRoutes Refuses"
+        "Service Urls Port TLS Certificates Requests Errors Unavailable Options NamedRoutes Refuses TaskErrors"
     ),
     "image.GraphDriver": Fields("Name Data"),
     "image.ImageInspect": Fields(
