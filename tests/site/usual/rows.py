@@ -174,7 +174,7 @@ HELD = {
     "500 behind nginx": Row(behind_nginx(django(), ROUTE), GIVES_500, ("port 8000 gives 500",)),
     "500 behind nginx, with a check": Row(behind_nginx(django(PORT_CHECK), ROUTE), GIVES_500),
     "502 through a routed nginx": Row(
-        behind_nginx(django(CHECK), ROUTE), LOOPBACK, ("502 Bad Gateway", "the app has loaded version 2")
+        behind_nginx(django(PORT_CHECK), ROUTE), LOOPBACK, ("502 Bad Gateway", "the app has loaded version 2")
     ),
     "502 only below a path": Row(
         behind_nginx(django(), ROUTE, locations=_ONLY_API, before=BUILD), LOOPBACK, path="/api/"
