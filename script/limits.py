@@ -58,7 +58,7 @@ class Limit(NamedTuple):
 SECTIONS: dict[str, list[Limit]] = {
     "Deployments": [
         Limit("a rollout, and each wait before it (`--timeout`)", "api.types.stacks.TIMEOUT_S", seconds),
-        Limit("the wait for a node with room for a task", "api.rules.rollout.decide.UNSCHEDULABLE_S", seconds),
+        Limit("the wait for a node with room for a task", "api.rules.rollout.updates.UNSCHEDULABLE_S", seconds),
         Limit("failures of one replica that fail a new service", "api.rules.rollout.judge.FAILURES_MAX", count),
         Limit(
             "the time that a new task is watched (`update_config.monitor`)", "api.types.swarm.MONITOR_NS", nanoseconds
@@ -68,7 +68,7 @@ SECTIONS: dict[str, list[Limit]] = {
             "manager.spec.updatestatus.EARLY_MAX_NS",
             nanoseconds,
         ),
-        Limit("the time that a changed worker is watched", "api.rules.rollout.decide.WORKER_S", seconds),
+        Limit("the time that a changed worker is watched", "api.rules.rollout.crashes.WORKER_S", seconds),
         Limit(
             "how long a URL that worked may give a program's error once the new version has all traffic",
             "api.rules.rollout.pagestatus.ERROR_S",
@@ -81,13 +81,16 @@ SECTIONS: dict[str, list[Limit]] = {
         ),
         Limit(
             "how much of another service's `start_period` is added to these times",
-            "api.rules.rollout.decide.OTHER_START_PERIOD_S",
+            "api.rules.rollout.tolerance.OTHER_START_PERIOD_S",
             seconds,
         ),
-        Limit("redirects that the check of a page follows", "base.http.pages.REDIRECTS_MAX", count),
         Limit(
-            "how long a task without a route may wait until it listens", "api.types.readiness.LISTEN_WAIT_S", seconds
+            "tries in a row with a 500 that end these times, if nothing can still be starting",
+            "api.rules.rollout.pagestatus.QUICK_TRIES",
+            count,
         ),
+        Limit("redirects that the check of a page follows", "base.http.pages.REDIRECTS_MAX", count),
+        Limit("the wait for the old tasks behind an address", "api.rules.rollout.oldtasks.OLD_TASKS_S", seconds),
         Limit("how long a stack stays locked after its client was killed", "api.types.stacks.LOCK_S", seconds),
         Limit("the further time until the leader takes over", "daemon.takeover.loop.GRACE_S", seconds),
         Limit("deployments that the leader checks at a time", "daemon.takeover.loop.PROGRAMS_MAX", count),
@@ -166,6 +169,13 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("a route's `header.NAME` values together", "api.rules.labels.httppolicy.HEADERS_BYTES_MAX", size),
         Limit("a maintenance page", "api.rules.labels.httppolicy.PAGE_BYTES_MAX", size),
         Limit("headers of a request or a response", "worker.engine.networks.httpproxy.config.HEADERS_MAX", count),
+        Limit("a request's wait for a task", "api.types.httpproxy.WAIT_S", seconds),
+        Limit(
+            "the time after the loss of a route's last task in which requests wait",
+            "api.types.httpproxy.HOLD_S",
+            seconds,
+        ),
+        Limit("waiting requests of a route on a node", "worker.engine.networks.httpproxy.waiting.REQUESTS_MAX", count),
         Limit(
             "the wait for load balancers when a node shuts down",
             "worker.engine.networks.httpproxy.supervisor.NOTICE_S",
