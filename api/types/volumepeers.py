@@ -34,6 +34,8 @@ class PassRequest(Record, frozen=True, kw_only=True):
     """Volumes whose files a local target shares with the source, so changed large files need no checksum."""
     initial: bool = False
     """The copy is empty, so rsync need not wait for an index. Only for a live pass."""
+    skips_rsync: bool = False
+    """The target can say for each volume whether rsync is needed."""
 
 
 class VolumeInfo(Record, frozen=True, kw_only=True):
@@ -61,6 +63,12 @@ class Manifest(Record, frozen=True, kw_only=True):
     """By the source's clock. Every later write changes a file's ctime to a later time."""
     initial: bool = False
     """As requested, each volume has a run of rsync and then heartbeats, but no index."""
+    skips_rsync: bool = False
+    """As requested, the target sends a `RsyncRequest` after each index. False from release 0.10.0."""
+
+
+class RsyncRequest(Record, frozen=True, kw_only=True):
+    is_needed: bool = False
 
 
 class PassResult(Record, frozen=True, kw_only=True):

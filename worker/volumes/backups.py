@@ -26,6 +26,7 @@ from base.clock import NS
 from base.ids import swarm_id
 from base.locks import KeyedLocks
 from base.supervise import run_alongside
+from base.text import human_size
 from worker.engine.files import pathcalls
 from worker.engine.volumes.options import check_name
 from worker.engine.volumes.pruning import is_plain_directory
@@ -294,9 +295,16 @@ async def _run_frozen_pass(order: BackupOrder, replica: Replica) -> int:
     try:
         return (await replica.run_pass(Mode.FROZEN)).freeze_ns
     except ShoalError as error:
-        if order.is_default and time.monotonic() - began >= order.max_freeze_ns / NS:
-            raise FreezeTimedOut(error.message) from None
-        raise
+        if time.monotonic() - began < order.max_freeze_ns / NS:
+            raise
+        kind = FreezeTimedOut if order.is_default else type(error)
+        raise kind(error.message + _name_largest_changes(replica)) from None
+
+
+def _name_largest_changes(replica: Replica) -> str:
+    """The end of an error. A file is read whole after any write, so these are the usual cause of a long freeze."""
+    files = ", ".join(f"{path[:200]!r} ({human_size(size)})" for size, path in replica.largest_changes)
+    return f". The largest changed files are {files}" if files else ""
 
 
 async def _find_repository_disk(order: BackupOrder) -> list[tuple[Path, str]]:
@@ -321,6 +329,7 @@ async def _require_short_freeze(order: BackupOrder, source: Source, replica: Rep
         raise Unavailable(
             f"copying the last changes takes {source.last_pass_s:.1f} s, which {share} the freeze limit of "
             f"{limit_s:g} s (label shoal.volumes.max-freeze), so the service was not frozen"
+            f"{_name_largest_changes(replica)}"
         )
 
 

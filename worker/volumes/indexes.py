@@ -1,4 +1,4 @@
-"""Runs the checksum helper (`worker.volumes.checksums`), and keeps its indexes between passes.
+"""The commands of the checksum helper (`worker.volumes.checksums`), and its indexes between passes.
 
 Indexes are files without a name. They end with the daemon, so nothing is trusted after a crash or a power loss.
 """
@@ -6,26 +6,22 @@ Indexes are files without a name. They end with the daemon, so nothing is truste
 import asyncio
 import logging
 import os
+import secrets
 import socket
-import subprocess
 import tempfile
-import time
 from collections.abc import AsyncIterator, Mapping
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from api.errors import Internal
-from base import interpreter, libc
+from base import libc
 from base.supervise import run_alongside
 from worker.peers.stream import PeerStream
-from worker.volumes import programs, relay, sandbox
-from worker.volumes.checksums.main import ORIGINAL, VOLUME
+from worker.volumes import checksumhelper, relay
+from worker.volumes.checksumhelper import Helper
 
 log = logging.getLogger(__name__)
 
-TICK_NS = 20_000_000
-"""File times advance with the kernel's timer."""
 DISK_MIN_BYTES = 512 << 20
 """With less free space, indexes are kept in memory: a volume must be able to leave a full disk."""
 
@@ -52,6 +48,10 @@ class Changes(NamedTuple):
     """The paths that rsync has to visit; empty for all."""
     size: int
     """Of the files whose content differs."""
+    largest: tuple[tuple[int, str], ...] = ()
+    """The sizes and paths of the largest of them."""
+    is_empty: bool = False
+    """Nothing differs, so rsync has no work."""
 
 
 class _File:
@@ -92,33 +92,37 @@ class Index:
         self._scratch = scratch
         self._own: _File | None = None
         self._source: _File | None = None
+        self._seed = secrets.randbits(64)
+        """Of the fast hash. It is secret, so that nobody can choose two blocks with the same one."""
 
     @asynccontextmanager
     async def prescan_source(self, stream: PeerStream, *, settled_before: int) -> AsyncIterator[None]:
         """Read the small files while the block uses the stream. Then send heartbeats until all are read."""
-        async with self._prescan(settled_before) as heartbeats:
+        async with checksumhelper.reading([self._tree]) as helper, self._prescan(helper, settled_before) as heartbeats:
             yield
-            while data := await heartbeats.read(1 << 16):
-                await stream.write(data)
+            await relay.to_stream(heartbeats, stream)
         await stream.end()
 
     async def prescan_copy(self, progress: relay.Counted) -> None:
         """Read the files that rsync has written so far. Only `check` brings the index up to date."""
-        async with self._prescan(await _settle()) as heartbeats:
-            while await heartbeats.read(1 << 16):
-                progress(0)
+        async with (
+            checksumhelper.reading([self._tree]) as helper,
+            self._prescan(helper, await helper.settle()) as heartbeats,
+        ):
+            await _report_heartbeats(heartbeats, progress)
 
     @asynccontextmanager
-    async def _prescan(self, settled_before: int) -> AsyncIterator[asyncio.StreamReader]:
-        new, trees = _File(self._scratch), {VOLUME: self._tree}
+    async def _prescan(self, helper: Helper, settled_before: int) -> AsyncIterator[socket.socket]:
+        new = _File(self._scratch)
         files, options = {"index": self._own, "new_index": new}, {"settled_before": settled_before, "live": True}
-        async with _run_helper("prescan", files, options, readable=trees, stdout=subprocess.PIPE) as child:
-            assert child.process.stdout is not None
-            yield child.process.stdout
-            await _require_success(child, "read")
+        with await self._start(helper, "prescan", files, options) as heartbeats:
+            yield heartbeats
+            await _require_success(helper)
         self._own = new
 
-    async def serve(self, stream: PeerStream, *, settled_before: int, live: bool, reread: bool, reflinks: bool) -> None:
+    async def serve(
+        self, helper: Helper, stream: PeerStream, *, settled_before: int, live: bool, reread: bool, reflinks: bool
+    ) -> None:
         """The source's side of `prepare`."""
         new, report = _File(self._scratch), _File(None)
         files = {"index": self._own, "new_index": new, "report": report}
@@ -128,12 +132,15 @@ class Index:
             "reread": reread,
             "skip_large": reflinks and not live,
         }
-        await _run_exchange(stream, "serve", files, options, readable={VOLUME: self._tree})
+        with await self._start(helper, "serve", files, options) as command:
+            await _exchange(helper, command, stream, relay.ignore_size)
         self._own = new
         for path in report.values("altered"):
             log.warning("a file has changed without a write; check the disk directory=%s file=%r", self._tree, path)
 
-    async def prepare(self, stream: PeerStream, received: relay.Counted, original: Path | None) -> Changes:
+    async def prepare(
+        self, helper: Helper, stream: PeerStream, received: relay.Counted, original: Path | None
+    ) -> Changes:
         """Remove the files that differ from the source's, and update the large ones. The index must be up to date.
 
         `original`: the source's tree, if its files can be shared by reflinks.
@@ -142,78 +149,77 @@ class Index:
         file_list, report = _File(None), _File(None)
         files = {"index": self._own, "source_index": self._source, "candidates": _File(self._scratch)}
         files |= {"file_list": file_list, "report": report}
-        readable = {ORIGINAL: original} if original is not None else {}
-        await _run_exchange(stream, "prepare", files, {}, received, writable={VOLUME: self._tree}, readable=readable)
-        return Changes(file_list.content(), int(report.values("size")[0]))
+        with await self._start(helper, "prepare", files, {}, original) as command:
+            await _exchange(helper, command, stream, received)
+        largest = zip(map(int, report.values("largest_size")), report.values("largest_path"), strict=True)
+        return Changes(file_list.content(), int(report.values("size")[0]), tuple(largest), bool(report.values("equal")))
 
-    async def check(self, progress: relay.Counted, *, compare: bool = False, reread: bool = False) -> Summary:
-        """Update the index of a tree that only this daemon writes to. `compare`: with the source of the last pass."""
+    async def check(
+        self, helper: Helper, progress: relay.Counted, *, compare: bool = False, reread: bool = False
+    ) -> Summary:
+        """Update the index of a tree that nothing has written to since the helper's start.
+
+        `compare`: with the source of the last pass.
+        """
         new, report = _File(self._scratch), _File(None)
         files = {"index": self._own, "new_index": new, "report": report}
         files["source_index"] = self._source if compare else None
-        options = {"settled_before": await _settle(), "reread": reread}
-        async with _run_helper("check", files, options, readable={VOLUME: self._tree}, stdout=subprocess.PIPE) as child:
-            assert child.process.stdout is not None
-            while await child.process.stdout.read(1 << 16):
-                progress(0)
-            await _require_success(child, "read")
+        options = {"settled_before": await helper.settle(), "reread": reread}
+        with await self._start(helper, "check", files, options) as heartbeats:
+            await _report_heartbeats(heartbeats, progress)
+        await _require_success(helper)
         self._own, self._source = new, None
         count, size, digest = (report.values(name)[0] for name in ("files", "size", "digest"))
         return Summary(int(count), int(size), digest, *map(report.values, ("different", "altered", "binary_links")))
 
+    async def _start(
+        self,
+        helper: Helper,
+        command: str,
+        files: Mapping[str, _File | None],
+        options: Mapping[str, int],
+        original: Path | None = None,
+    ) -> socket.socket:
+        """Return the other end of the command's standard input and output. The caller closes it."""
+        with ExitStack() as on_failure, ExitStack() as passed:
+            ours, theirs = socket.socketpair()
+            on_failure.enter_context(ours)
+            passed.enter_context(theirs).setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
+            descriptors = {"socket": theirs.fileno()}
+            for name, file in files.items():
+                if file is not None:
+                    descriptors[name] = file.reopen()
+                    passed.callback(os.close, descriptors[name])
+            await helper.start_command(command, self._tree, descriptors, {**options, "seed": self._seed}, original)
+            on_failure.pop_all()
+        return ours
 
-async def _settle() -> int:
-    """Return the time of the call, once every further write gets a later ctime."""
-    now = time.time_ns()
-    await asyncio.sleep(2 * TICK_NS / 1e9)
-    return now
+
+async def compute_digest(tree: Path, scratch: Path) -> str:
+    """As `Summary.digest`."""
+    async with checksumhelper.reading([tree]) as helper:
+        return (await Index(tree, scratch).check(helper, relay.ignore_size)).digest
 
 
-async def _run_exchange(
-    stream: PeerStream,
-    command: str,
-    files: Mapping[str, _File | None],
-    options: Mapping[str, int],
-    received: relay.Counted = relay.ignore_size,
-    **trees: Mapping[str, Path],
-) -> None:
-    """Run a command that talks to the helper at the other end of the stream."""
-    with ExitStack() as stack:
-        ours, theirs = map(stack.enter_context, socket.socketpair())
-        theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
-        async with (
-            _run_helper(command, files, options, stdin=theirs.fileno(), stdout=theirs.fileno(), **trees) as child,
-            run_alongside(relay.from_stream(stream, ours, received)) as receiving,
-        ):
-            theirs.close()
-            await relay.to_stream(ours, stream, lambda size: received(0))
-            if await child.process.wait() and receiving.done():
+async def _report_heartbeats(command: socket.socket, progress: relay.Counted) -> None:
+    command.setblocking(False)
+    with suppress(ConnectionError):  # the command has ended
+        while await asyncio.get_running_loop().sock_recv(command, 1 << 16):
+            progress(0)
+
+
+async def _exchange(helper: Helper, command: socket.socket, stream: PeerStream, received: relay.Counted) -> None:
+    """Connect a command with that of the helper at the other end of the stream."""
+    async with run_alongside(relay.from_stream(stream, command, received)) as receiving:
+        await relay.to_stream(command, stream, lambda size: received(0))
+        if not await helper.wait_for_command():
+            if receiving.done():
                 await receiving  # an error of the other side is the cause
-            await _require_success(child, "write" if "writable" in trees else "read")
-            await stream.end()
-            await receiving
+            raise await helper.describe_failure()
+        await stream.end()
+        await receiving
 
 
-@asynccontextmanager
-async def _run_helper(
-    command: str, files: Mapping[str, _File | None], options: Mapping[str, int], **more: Any
-) -> AsyncIterator[programs.Child]:
-    with ExitStack() as stack:
-        descriptors = {}
-        for name, file in files.items():
-            if file is not None:
-                descriptors[name] = file.reopen()
-                stack.callback(os.close, descriptors[name])
-        words = [f"{name}={int(value)}" for name, value in {**descriptors, **options}.items()]
-        # Without CAP_SYS_ADMIN, a scan would not see the extended attributes `trusted.*`.
-        capabilities = (*sandbox.READ, *sandbox.WRITE) if "writable" in more else (*sandbox.READ, "SYS_ADMIN")
-        argv = interpreter.command("worker.volumes.checksums.main", command, *words)
-        async with sandbox.run_child(argv, capabilities, pass_fds=[*descriptors.values()], **more) as child:
-            yield child
-
-
-async def _require_success(child: programs.Child, action: str) -> None:
-    code, errors = await child.result()
-    if code:
-        reason = programs.first_lines(errors.strip().rpartition("\n")[2]) or f"exit code {code}"
-        raise Internal(f"failed to {action} the files on node {socket.gethostname()}: {reason}")
+async def _require_success(helper: Helper) -> None:
+    if not await helper.wait_for_command():
+        raise await helper.describe_failure()

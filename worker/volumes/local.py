@@ -6,7 +6,7 @@ import os
 import signal
 import socket
 import subprocess
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -59,6 +59,10 @@ class LocalVolumes:
     async def list_users(self, names: Collection[str]) -> Sequence[ContainerSummary]:
         """The running and paused containers that mount one of the volumes."""
         return await self._containers.list(filters={"volume": list(names)}) if names else []
+
+    async def list_running(self, container_ids: Collection[str]) -> Sequence[ContainerSummary]:
+        """Those of these containers that are running or paused."""
+        return await self._containers.list(filters={"id": list(container_ids)}) if container_ids else []
 
     async def list_writers(self, directories: Collection[Path]) -> list[str]:
         """The IDs of the running containers with a writable bind mount in or above one of these real paths."""
@@ -125,20 +129,20 @@ class LocalVolumes:
 
     @asynccontextmanager
     async def freeze(
-        self, names: Collection[str], limit_ns: int, also: Collection[str] = ()
+        self,
+        list_containers: Callable[[], Awaitable[Sequence[ContainerSummary]]],
+        names: Collection[str],
+        limit_ns: int,
     ) -> AsyncIterator[list[int]]:
-        """Pause all containers with the volumes, and the containers `also`, for the block. Afterwards the yielded list
-        has the duration in ns.
+        """Pause the containers that can write to the data, for the block. Afterwards the yielded list has the duration
+        in ns. `names`: the volumes among that data.
 
         Raises Unavailable after `limit_ns`, and Conflict if a container ran during the block after all.
         """
         loop, duration = asyncio.get_running_loop(), list[int]()
         async with self._freezing, AsyncExitStack() as thaw:
             mounts = self.store.mount_count(names)
-            containers = [
-                *await self.list_users(names),
-                *(await self._containers.list(filters={"id": list(also)}) if also else ()),
-            ]
+            containers = await list_containers()
             users = [*{user.id for user in containers if user.state == "running"}]
             began = loop.time()
             thaw.callback(lambda: duration.append(int((loop.time() - began) * NS) if users else 0))
@@ -158,9 +162,10 @@ class LocalVolumes:
                     f"copying the last changes took longer than the freeze limit of {limit_ns / NS:g} s "
                     "(label shoal.volumes.max-freeze)"
                 ) from None
-            running = any(user.state != "paused" for user in await self.list_users(names))
-            if running or self.store.mount_count(names) != mounts:
-                raise Conflict("a container was started or unpaused during the copy")
+            # A stop signal wakes a paused container, which may then write, and be gone by now.
+            states = {container.id: container.state for container in await list_containers()}
+            if states != {user.id: "paused" for user in containers} or self.store.mount_count(names) != mounts:
+                raise Conflict("a container was started, stopped or unpaused during the copy")
 
     @asynccontextmanager
     async def _guarded(self, container_ids: Sequence[str], seconds: float) -> AsyncIterator[None]:

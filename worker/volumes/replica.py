@@ -12,6 +12,7 @@ In the initial pass, rsync and the prescans run at once (docs/design/volumes.md)
 """
 
 import asyncio
+import heapq
 import logging
 import os
 import socket
@@ -23,7 +24,7 @@ from functools import partial
 from pathlib import Path
 
 from api.errors import Conflict, Internal
-from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
+from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, RsyncRequest, VolumeInfo
 from api.types.volumesets import Progress
 from base import faultpoint
 from base.clock import NS
@@ -31,7 +32,8 @@ from base.supervise import run_alongside, to_its_end
 from worker.engine.files.tree import remove_tree
 from worker.engine.volumes.options import check_name
 from worker.peers.stream import PeerStream
-from worker.volumes import filesystems, programs, rsync, watchdog
+from worker.volumes import checksumhelper, filesystems, programs, rsync, watchdog
+from worker.volumes.checksumhelper import Helper
 from worker.volumes.indexes import Changes, Index, Summary
 from worker.volumes.source import CLOCK_SLACK_NS
 
@@ -64,6 +66,8 @@ class Replica:
         """The indexes describe the files as they are."""
         self.found_few_changes = False
         """The last pass spent its time on the walk of the tree, so another one would be no shorter."""
+        self.largest_changes: list[tuple[int, str]] = []
+        """The sizes and paths of the largest files that the last complete pass has found changed."""
         self._read_at = time.monotonic()
         self._total = self._copied = self._flushed_at = 0
         self.originals: Mapping[str, Path] = {}
@@ -160,9 +164,13 @@ class Replica:
         if reread or not self._indexed:  # before the source freezes anything
             await self._verify_checksums(watch, reread=reread)
         self._indexed = False
-        request = PassRequest(id=self._order_id, mode=mode, reread=reread, reflinks=[*self.originals], initial=initial)
+        request = PassRequest(
+            id=self._order_id, mode=mode, reread=reread, reflinks=[*self.originals], initial=initial, skips_rsync=True
+        )
         watch.set_timeout(watchdog.PREPARATION_S)
-        async with self._connect() as stream:
+        async with checksumhelper.writing(self.directory, self.originals.values()) as helper, self._connect() as stream:
+            if mode is Mode.FROZEN:
+                await helper.wait_until_ready()
             await stream.send(request)
             manifest = self._check_manifest(await stream.receive(Manifest))
             for stale in {entry.name for entry in self.directory.iterdir()} - {
@@ -170,11 +178,15 @@ class Replica:
             }:
                 self._indexes.pop(stale, None)
                 await to_its_end(asyncio.to_thread(remove_tree, self.directory / stale))
-            receive = self._receive_initial if initial and manifest.initial else partial(self._receive, live=live)
-            changes = [await receive(stream, volume.name, watch) for volume in manifest.volumes]
+            receive = partial(self._receive, helper, live=live, skips_rsync=manifest.skips_rsync)
+            if initial and manifest.initial:
+                receive = partial(self._receive_initial)
+            changes = {volume.name: await receive(stream, volume.name, watch) for volume in manifest.volumes}
             result = await stream.receive(PassResult)
         faultpoint.reach("copy.received")
-        few_changes = all(change.file_list and change.size < SMALL_PASS_BYTES for change in changes)
+        few_changes = all(change.file_list and change.size < SMALL_PASS_BYTES for change in changes.values())
+        changed = ((size, f"{name}/{path}") for name, change in changes.items() for size, path in change.largest)
+        self.largest_changes = heapq.nlargest(3, changed)
         self.found_few_changes = few_changes and not reread  # much may have been written while all files were read
         self.checked = not live
         if flush:  # the flush waits for the disk, and the check for the CPU
@@ -190,13 +202,20 @@ class Replica:
         self._read_at = time.monotonic() if reread else self._read_at
         return result
 
-    async def _receive(self, stream: PeerStream, name: str, watch: watchdog.Watchdog, *, live: bool) -> Changes:
+    async def _receive(
+        self, helper: Helper, stream: PeerStream, name: str, watch: watchdog.Watchdog, *, live: bool, skips_rsync: bool
+    ) -> Changes:
         (self.directory / name).mkdir(mode=0o700, exist_ok=True)
         watch.set_timeout(watchdog.STALL_S)
-        changes = await self._index_for(name).prepare(stream, partial(self._count, watch), self.originals.get(name))
-        is_repair = name in self.summaries and self.summaries[name].different
-        file_list = b"" if is_repair else changes.file_list  # a repair does not rely on the method that has failed
-        await self._run_rsync(stream, name, watch, live=live, file_list=file_list)
+        counted = partial(self._count, watch)
+        changes = await self._index_for(name).prepare(helper, stream, counted, self.originals.get(name))
+        # A repair does not rely on the method that has failed.
+        is_repair = name in self.summaries and bool(self.summaries[name].different)
+        is_needed = is_repair or not changes.is_empty or not skips_rsync
+        if skips_rsync:
+            await stream.send(RsyncRequest(is_needed=is_needed))
+        if is_needed:
+            await self._run_rsync(stream, name, watch, live=live, file_list=b"" if is_repair else changes.file_list)
         return changes
 
     async def _receive_initial(self, stream: PeerStream, name: str, watch: watchdog.Watchdog) -> Changes:
@@ -237,10 +256,12 @@ class Replica:
         watch.set_timeout(watchdog.STALL_S)
         names = sorted(entry.name for entry in self.directory.iterdir())
         self._indexes = {name: self._index_for(name) for name in names}
-        self.summaries = {
-            name: await self._index_for(name).check(watch.report_progress, compare=compare, reread=reread)
-            for name in names
-        }
+        summaries = {}
+        if names:
+            async with checksumhelper.reading(self.directory / name for name in names) as helper:
+                for name, index in self._indexes.items():
+                    summaries[name] = await index.check(helper, watch.report_progress, compare=compare, reread=reread)
+        self.summaries = summaries
         self._indexed = True
         if altered := self._first_path(lambda summary: summary.altered):
             self.repaired = f"the copy of {altered} on node {socket.gethostname()} changed without a write"

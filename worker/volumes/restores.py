@@ -25,10 +25,9 @@ from worker.engine.volumes.options import check_name
 from worker.volumes import directories
 from worker.volumes.copies import Copies
 from worker.volumes.filesystems import flush, require_space
-from worker.volumes.indexes import Index
+from worker.volumes.indexes import compute_digest
 from worker.volumes.knowndirectories import KnownDirectories
 from worker.volumes.local import LocalVolumes
-from worker.volumes.relay import ignore_size
 from worker.volumes.restic import REPAIR, Restic
 from worker.volumes.watchdog import Watchdog
 
@@ -99,7 +98,7 @@ class Restores:
     async def _is_copy(self, path: Path, digest: str) -> bool:
         """Whether a user has copied the snapshot's files there."""
         tree = await pathcalls.run(str(path), path.resolve)
-        return tree.is_dir() and (await Index(tree, self._cache).check(ignore_size)).digest == digest
+        return tree.is_dir() and await compute_digest(tree, self._cache) == digest
 
 
 async def _require_free(order: RestoreOrder) -> None:
@@ -139,7 +138,7 @@ async def download(
         if not Root(directory).has_directory(name):
             raise NotFound(f"snapshot {snapshot_id} has no volume {name}")
         expected = snapshot.digests.get(name)
-        if expected and (await Index(directory / name, directory.parent).check(ignore_size)).digest != expected:
+        if expected and await compute_digest(directory / name, directory.parent) != expected:
             raise Internal(
                 f"the files of {name} in snapshot {snapshot_id} differ from those that were backed up. {previous}"
             )

@@ -16,8 +16,9 @@ from base.supervise import run_alongside
 from worker.peers.stream import PeerStream
 from worker.volumes import programs, relay, sandbox
 from worker.volumes.checksums.index import LARGE_BYTES
-from worker.volumes.checksums.main import VOLUME
 
+VOLUME = "/volume"
+"""The tree's path in the sandbox."""
 _CONFIG = f"""\
 log file = /dev/null
 reverse lookup = no

@@ -5,20 +5,22 @@ import socket
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, suppress
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, NotFound, ShoalError
 from api.rpc.server import Subject
-from api.types.container import TASK_ID_LABEL
+from api.types.container import TASK_ID_LABEL, ContainerSummary
 from api.types.volumeorders import ServeOrder
-from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
+from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, RsyncRequest, VolumeInfo
 from base import faultpoint
 from base.clock import NS
 from base.supervise import run_alongside
 from worker.peers.stream import CHUNK_BYTES, PeerStream
-from worker.volumes import filesystems, programs, rsync
+from worker.volumes import checksumhelper, filesystems, programs, rsync
+from worker.volumes.checksumhelper import Helper
 from worker.volumes.indexes import Index
 from worker.volumes.local import LocalVolumes, container_name
 
@@ -86,25 +88,31 @@ class Source:
             sizes = [max(await filesystems.used_bytes(self.tree_path(volume.name)), 0) for volume in volumes]
             volumes = [replace(volume, size=size) for volume, size in zip(volumes, sizes, strict=True)]
             await stream.send(Manifest(volumes=volumes, owner=local.store.owner))
-        elif request.mode is Mode.LIVE:
-            await self._send(stream, request, volumes)
-        elif request.mode is Mode.FINAL:
-            async with local.keep_unused(names):
-                await self._send(stream, request, volumes)
         else:
-            async with local.freeze(names, order.max_freeze_ns, await self._list_bind_users()) as duration:
-                await self._send(stream, request, volumes)
-            freeze_ns = duration[0]
+            async with checksumhelper.reading(self.tree_path(volume.name) for volume in volumes) as helper:
+                if request.mode is Mode.LIVE:
+                    await self._send(helper, stream, request, volumes)
+                elif request.mode is Mode.FINAL:
+                    async with local.keep_unused(names):
+                        await self._send(helper, stream, request, volumes)
+                else:
+                    await helper.wait_until_ready()
+                    async with local.freeze(
+                        partial(self._list_containers, names), names, order.max_freeze_ns
+                    ) as frozen:
+                        await self._send(helper, stream, request, volumes)
+                    freeze_ns = frozen[0]
         faultpoint.reach("copy.served")
         await stream.send(PassResult(freeze_ns=freeze_ns))
 
-    async def _list_bind_users(self) -> list[str]:
-        """Other replicas and services may write to the same directories."""
+    async def _list_containers(self, volumes: Sequence[str]) -> list[ContainerSummary]:
+        """Those to freeze. Other replicas and services may write to the same directories."""
         writers = await self._local.list_writers(list(self._binds.values()))
-        return [*writers, *([self._container_id] if self._container_id else [])]
+        others = [*writers, *([self._container_id] if self._container_id else [])]
+        return [*await self._local.list_users(volumes), *await self._local.list_running(others)]
 
     async def would_freeze(self, volumes: Sequence[str]) -> bool:
-        return bool(await self._local.list_users(volumes) or await self._list_bind_users())
+        return bool(await self._list_containers(volumes))
 
     @asynccontextmanager
     async def connect(self, order: ServeOrder) -> AsyncIterator[PeerStream]:
@@ -133,7 +141,7 @@ class Source:
         self._freezes_paid_at = max(self._freezes_paid_at, now) + cost_s
         await asyncio.sleep(self._freezes_paid_at - FREEZES_IN_A_ROW * cost_s - now)
 
-    async def _send(self, stream: PeerStream, request: PassRequest, volumes: list[VolumeInfo]) -> None:
+    async def _send(self, helper: Helper, stream: PeerStream, request: PassRequest, volumes: list[VolumeInfo]) -> None:
         live, trees = request.mode is Mode.LIVE, [self.tree_path(volume.name) for volume in volumes]
         started_at = time.time_ns() - CLOCK_SLACK_NS if live else 0
         kinds = await asyncio.to_thread(
@@ -144,7 +152,8 @@ class Source:
                 await filesystems.flush(tree)  # then the next write through mmap changes the file's ctime again
         began = time.monotonic()
         owner, initial = self._local.store.owner, request.initial and live
-        await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, initial=initial))
+        manifest = Manifest(volumes=volumes, owner=owner, started_at=started_at, initial=initial)
+        await stream.send(replace(manifest, skips_rsync=request.skips_rsync))
         for volume, tree in zip(volumes, trees, strict=True):
             index = self._indexes.setdefault(tree, Index(tree, self._local.store.root))
             settled_before = 0 if kinds[tree][1] in filesystems.IN_MEMORY else started_at
@@ -153,13 +162,15 @@ class Source:
                     await rsync.send(stream, tree)
                 continue
             await index.serve(
+                helper,
                 stream,
                 settled_before=settled_before,
                 live=live,
                 reread=request.reread and live,
                 reflinks=volume.name in request.reflinks,
             )
-            await rsync.send(stream, tree)
+            if not request.skips_rsync or (await stream.receive(RsyncRequest)).is_needed:
+                await rsync.send(stream, tree)
         self.last_pass_s = time.monotonic() - began
 
 

@@ -4,12 +4,15 @@ import os
 import stat
 import struct
 import subprocess
+import sys
 from contextlib import asynccontextmanager, contextmanager
 
 from api.types.volumeorders import ServeOrder
+from base import interpreter
 from tests.support.volume_store import EventRecorder
 from worker.engine.database.records import Records
 from worker.engine.volumes.store import VolumeStore
+from worker.volumes import sandbox
 from worker.volumes.local import LocalVolumes
 from worker.volumes.node import NodeVolumes
 from worker.volumes.replica import Replica
@@ -20,6 +23,19 @@ ACL = struct.pack("<I", 2) + b"".join(
     struct.pack("<HHi", *entry) for entry in ((1, 6, -1), (2, 4, 1234), (4, 4, -1), (16, 4, -1), (32, 0, -1))
 )
 CAP_NET_BIND_SERVICE = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
+_COMMANDS = ("prescan", "serve", "prepare", "check")
+_HELPER = """
+import os, sys, time
+sys.path += {path}
+from worker.volumes.checksums import main
+
+def run_command(name, tree, *arguments, run=main.run_command):
+    exec({codes}[name], {{"os": os, "time": time, "tree": tree}})
+    run(name, tree, *arguments)
+
+main.run_command = run_command
+sys.exit(main.main())
+"""
 
 
 class NoContainers:
@@ -91,3 +107,21 @@ def mounted(directory, *arguments):
         yield directory
     finally:
         subprocess.run(["umount", "--lazy", directory], check=True)
+
+
+def before_helpers(monkeypatch, code_for):
+    """Each command of a checksum helper first runs `code_for(command, tree)`, with the tree's path as `tree`. Returns
+    a list that gets all sandboxed processes."""
+    processes, run_child = [], sandbox.run_child
+
+    @asynccontextmanager
+    async def run(argv, *arguments, **options):
+        if interpreter.LAUNCHER in argv:
+            codes = {name: code_for(name, options["readable"].get("/read/0")) for name in _COMMANDS}
+            argv = [argv[0], "-c", _HELPER.format(path=[interpreter.ROOT, *sys.path], codes=codes)]
+        async with run_child(argv, *arguments, **options) as child:
+            processes.append(child.process)
+            yield child
+
+    monkeypatch.setattr(sandbox, "run_child", run)
+    return processes

@@ -640,15 +640,15 @@ async def test_a_default_backup_freezes_nothing_if_the_limit_is_too_short(node, 
     ((await volume(node)) / "file").write_text("data")
     assert (await node.backups.run(order(location, is_default=True, max_freeze_ns=1))).snapshot, "nothing runs"
     monkeypatch.setattr(Source, "would_freeze", one_user)
-    with pytest.raises(Unavailable, match="so the service was not frozen"):
+    with pytest.raises(Unavailable, match=r"was not frozen. The largest changed files are 'data/file' \(4 ?B\)"):
         await node.backups.run(order(location, is_default=True, max_freeze_ns=1))
     assert (await node.backups.run(order(location, is_default=True))).snapshot
     with pytest.raises(backups.FreezeTimedOut):
         await backups._run_frozen_pass(
-            order(location, is_default=True, max_freeze_ns=1), SimpleNamespace(run_pass=late)
+            order(location, is_default=True, max_freeze_ns=1), SimpleNamespace(run_pass=late, largest_changes=[])
         )
     source = SimpleNamespace(last_pass_s=20, would_freeze=lambda volumes: one_user(None, volumes))
-    replica = SimpleNamespace(found_few_changes=True)
+    replica = SimpleNamespace(found_few_changes=True, largest_changes=[])
     await backups._require_short_freeze(order(location), source, replica)
     with pytest.raises(Unavailable, match="above half the freeze limit"):
         await backups._require_short_freeze(order(location, freeze_timed_out=True), source, replica)

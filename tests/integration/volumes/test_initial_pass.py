@@ -4,18 +4,15 @@ import asyncio
 import mmap
 import os
 import subprocess
-from contextlib import asynccontextmanager
 
 import pytest
 
 from api.errors import Internal, Unavailable
 from api.types.volumepeers import Mode
-from base import interpreter
-from tests.integration.volumes.copies import ACL, describe_tree, fill, mounted, replica_of, volume
+from tests.integration.volumes.copies import ACL, before_helpers, describe_tree, fill, mounted, replica_of, volume
 from tests.support.waiting import DEADLINE_S
-from worker.volumes import filesystems, indexes, rsync, sandbox, watchdog
+from worker.volumes import filesystems, indexes, rsync, watchdog
 from worker.volumes import replica as replicas
-from worker.volumes.checksums.main import VOLUME
 from worker.volumes.replica import Replica
 from worker.volumes.source import CLOCK_SLACK_NS
 
@@ -27,25 +24,6 @@ def for_small_volumes(monkeypatch):
     monkeypatch.setattr(replicas, "INITIAL_PASS_BYTES", 0)
     monkeypatch.setattr(replicas, "PRESCAN_PAUSE_S", 0)
     monkeypatch.setattr(replicas, "PASSES_MAX", 1)
-
-
-def before_helpers(monkeypatch, code_for):
-    """Each checksum helper first runs `code_for(command, tree)`. Returns a list that gets all sandboxed processes."""
-    processes, run_child = [], sandbox.run_child
-
-    @asynccontextmanager
-    async def run(argv, *arguments, **options):
-        if interpreter.LAUNCHER in argv:
-            at = argv.index(interpreter.LAUNCHER)
-            code = code_for(argv[at + 2], options["readable"].get(VOLUME))
-            launch = f"runpy.run_path({interpreter.LAUNCHER!r}, run_name='__main__')"
-            argv[at : at + 1] = ["-c", f"import os, runpy, time\n{code}\n{launch}"]
-        async with run_child(argv, *arguments, **options) as child:
-            processes.append(child.process)
-            yield child
-
-    monkeypatch.setattr(sandbox, "run_child", run)
-    return processes
 
 
 def after_prescan_of_all_files(monkeypatch, action):
@@ -199,7 +177,7 @@ async def test_a_source_that_reads_for_longer_than_rsync_runs_has_not_stalled(no
     """The source's prescan waits until the watchdog has counted its heartbeats."""
     source, replica = await volume(node), replica_of(node, final=True)
     (source / "wait").touch()
-    waiting = f"while os.path.exists('{VOLUME}/wait'): os.write(1, b'.'); time.sleep(0.05)"
+    waiting = "while os.path.exists(tree + '/wait'): os.write(1, b'.'); time.sleep(0.05)"
     before_helpers(monkeypatch, lambda *helper: waiting if helper == ("prescan", source) else "")
     monkeypatch.setattr(replicas, "PRESCAN_PAUSE_S", DEADLINE_S)  # the target has no heartbeats of its own
     receive, report_progress = rsync.receive, watchdog.Watchdog.report_progress

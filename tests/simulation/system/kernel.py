@@ -170,6 +170,10 @@ def _programs(world):
         from worker.volumes import headroom
 
         headroom.spare_bytes = lambda disk: float("inf")
+    with contextlib.suppress(ImportError):  # nor does it start one helper for a whole pass
+        from worker.volumes import checksumhelper
+
+        checksumhelper.reading = checksumhelper.writing = programs.Helper
     Replica._changed_since_flush = unknown_changes
     LocalVolumes._guarded = lambda *args: contextlib.nullcontext()
     diskerrors.refuses = lambda directory, size: ""

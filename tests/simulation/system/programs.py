@@ -1,6 +1,7 @@
 """The outside programs that copy volumes: rsync, the checksum helper, du, sync and restic."""
 
 import asyncio
+import contextlib
 import hashlib
 import json
 import secrets
@@ -43,19 +44,27 @@ async def rsync_receive(stream, directory, options, *, live, counted, file_list)
     counted(len(data))
 
 
+class Helper(contextlib.nullcontext):
+    def __init__(self, *trees):
+        super().__init__(self)
+
+    async def wait_until_ready(self):
+        pass
+
+
 class Index:
     """The simulated rsync copies everything, so the two sides exchange no checksums."""
 
     def __init__(self, tree, scratch):
         self._tree = tree
 
-    async def serve(self, stream, **options):
+    async def serve(self, *arguments, **options):
         pass
 
-    async def prepare(self, stream, received, original):
+    async def prepare(self, *arguments):
         return indexes.Changes(b"", 0)
 
-    async def check(self, progress, *, compare=False, reread=False):
+    async def check(self, *arguments, **options):
         files = files_in(self._tree)
         digest = hashlib.sha256(json.dumps(files).encode()).hexdigest()
         return indexes.Summary(len(files), sum(map(len, files.values())), digest, [], [], [])

@@ -3,8 +3,7 @@
 An entry has everything that rsync would compare. So the two indexes decide, and no earlier pass has to have succeeded.
 
 rsync's list also has the directories that lost an entry, and all names of each listed inode: a renamed directory can
-hold a link to an unchanged file. All entries from a release before 0.5.0 differ, because they lack the extended
-attributes.
+hold a link to an unchanged file.
 """
 
 import stat
@@ -23,7 +22,7 @@ def find_candidates(source: Iterator[Row], own: Iterator[Row]) -> Iterator[tuple
     """Pairs the rows by path. Equal ones are left out, except for hard links, which depend on their other names."""
     existing = next(own, None)
     for wanted in source:
-        path, record, _, _ = wanted
+        path, record, _, _, _ = wanted
         while existing is not None and existing[0] != path and sort_key(existing[0]) < sort_key(path):
             yield None, existing
             existing = next(own, None)

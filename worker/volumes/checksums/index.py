@@ -8,11 +8,7 @@ import struct
 import time
 from collections.abc import Callable, Iterator
 from io import BufferedIOBase
-
-TYPE_CHECKING = False  # importing `typing` would add a third to the start-up time
-if TYPE_CHECKING:
-    from typing import Any
-
+from typing import Any
 
 BLOCK_BYTES = 64 << 10
 LARGE_BYTES = 1 << 20
@@ -27,8 +23,9 @@ _LENGTHS = struct.Struct("!32xHHHHQ")
 
 Stamp = tuple[int, ...]
 """What `lstat` says about a file. Empty unless every later write will change it."""
-Row = tuple[bytes, bytes, Stamp, bytes]
-"""An entry that is not decoded: path, record, stamp and blocks. Most entries are only compared and passed on."""
+Row = tuple[bytes, bytes, Stamp, bytes, bytes]
+"""An entry that is not decoded: path, record, stamp, blocks, and the blocks again with a fast hash in place of their
+checksum. Most entries are only compared and passed on. Only the record and the blocks leave the node."""
 
 
 class Entry:
@@ -62,7 +59,7 @@ class Entry:
 
 
 def decode(row: Row) -> Entry:
-    path, record, _, blocks = row
+    path, record, _, blocks, _ = row
     mode, uid, gid, size, seconds, nanoseconds, _, link, digest, _, _ = _HEADER.unpack_from(record)
     entry = Entry(path, mode, uid, gid, size, seconds * 1_000_000_000 + nanoseconds)
     link_at = _HEADER.size + len(path)
@@ -90,7 +87,7 @@ def read(file: BufferedIOBase) -> Iterator[Row]:
         if header != _HEARTBEAT:
             path, link, digest, xattrs, blocks = _LENGTHS.unpack(header)
             data = read_exactly(file, path + link + digest + xattrs)
-            yield data[:path], header + data, (), read_exactly(file, blocks) if blocks else b""
+            yield data[:path], header + data, (), read_exactly(file, blocks) if blocks else b"", b""
 
 
 def write_end_marker(file: BufferedIOBase) -> None:

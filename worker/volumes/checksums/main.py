@@ -1,6 +1,10 @@
-"""The helper's commands: `COMMAND NAME=NUMBER…`. Files are passed as descriptors."""
+"""The helper's commands. Its standard input is a socket, over which the daemon sends each with its files."""
 
+import gc
+import heapq
+import marshal
 import os
+import socket
 import stat
 import sys
 from collections.abc import Iterator, Mapping
@@ -12,9 +16,8 @@ from worker.volumes.checksums import blocks, changes, index, stored, update
 from worker.volumes.checksums.index import Entry, Row
 from worker.volumes.checksums.scan import Scan
 
-VOLUME, ORIGINAL = "/volume", "/original"
-"""In the sandbox: the tree, and for reflinks its source."""
 _BUFFER = 1 << 18
+_LARGEST_COUNT = 3
 
 
 def _open_file(descriptor: int, mode: str) -> BufferedIOBase:
@@ -33,7 +36,9 @@ def _decode_entry(row: Row | None) -> Entry | None:
 
 def _scan_tree(options: Mapping[str, int], output: BufferedIOBase) -> Scan:
     earlier, beat = _read_rows(options.get("index")), index.make_heartbeat(output)
-    scan = Scan(earlier, beat, settled_before=options["settled_before"], live=bool(options.get("live")))
+    scan = Scan(
+        earlier, beat, options["seed"], settled_before=options["settled_before"], live=bool(options.get("live"))
+    )
     scan.reread, scan.skip_large = bool(options.get("reread")), bool(options.get("skip_large"))
     return scan
 
@@ -50,11 +55,11 @@ def serve(options: Mapping[str, int]) -> None:
     """On the source: send the index, and then the blocks that the target requests."""
     output = _open_file(1, "wb")
     scan = _scan_tree(options, output)
-    for _, record, _, _ in stored.tee(scan.rows(), _open_file(options["new_index"], "wb")):
+    for _, record, _, _, _ in stored.tee(scan.rows(), _open_file(options["new_index"], "wb")):
         output.write(record)
     index.write_end_marker(output)
     own = index.Cursor(_read_rows(options["new_index"]))
-    for path, _, _, theirs in index.read(_open_file(0, "rb")):
+    for path, _, _, theirs, _ in index.read(_open_file(0, "rb")):
         blocks.send(_decode_entry(own.find(path)), theirs, output)
     _write_report(options, {"altered": scan.altered})
 
@@ -77,20 +82,24 @@ def prepare(options: Mapping[str, int]) -> None:
             yield _decode_entry(wanted), _decode_entry(existing)
 
     update.remove_outdated(receive_pairs(), beat)
-    size = 0
+    size, largest = 0, list[tuple[int, bytes]]()
     for wanted, local_blocks in update.find_outdated(pairs()):
         size += wanted.size
+        largest = heapq.nlargest(_LARGEST_COUNT, [*largest, (wanted.size, wanted.path)])
         if "original" in options:
             update.clone(wanted, options["original"])
         elif wanted.is_large:
             update.fetch(wanted, local_blocks, requests, responses)
-    if (paths := changes.changed_paths(pairs())) is not None:
+    paths = changes.changed_paths(pairs())
+    report = {"size": [b"%d" % size], "equal": [b"1"] if paths == set() else []}
+    report |= {"largest_size": [b"%d" % size for size, _ in largest], "largest_path": [path for _, path in largest]}
+    if paths is not None:
         # rsync reaches the root only through a path below it, so the first one is always listed.
-        paths.update(path for path, _, _, _ in islice(_read_rows(options["source_index"]), 2))
+        paths.update(path for path, *_ in islice(_read_rows(options["source_index"]), 2))
         with _open_file(options["file_list"], "wb") as file:
             file.write(changes.file_list(paths, pairs()))
     index.write_end_marker(requests)
-    _write_report(options, {"size": [b"%d" % size]})
+    _write_report(options, report)
 
 
 class _Totals:
@@ -139,15 +148,39 @@ def _write_report(options: Mapping[str, int], values: Mapping[str, list[bytes]])
     os.write(options["report"], b"".join(items))
 
 
-def main(command_name: str, *words: str) -> None:
-    command = {"prescan": prescan, "serve": serve, "prepare": prepare, "check": check}[command_name]
-    options = {name: int(value) for name, _, value in (word.partition("=") for word in words)}
-    if os.path.isdir(ORIGINAL):
-        options["original"] = os.open(ORIGINAL, os.O_RDONLY | os.O_DIRECTORY)
+def main() -> int:
+    """Sends a byte when it is ready for a command. Ends with the first one that fails."""
+    control = socket.socket(fileno=os.dup(0))
+    gc.freeze()  # or a command's garbage collection would copy the pages that it shares with this process
+    while True:
+        control.send(b".")
+        request, descriptors, _, _ = socket.recv_fds(control, 1 << 16, 16)
+        if not request:
+            return 0
+        name, tree, original, files, options = marshal.loads(request)
+        if not (child := os.fork()):  # noqa: TID251 - this process has no threads
+            control.close()
+            options |= zip(files, descriptors, strict=True)
+            connection = options.pop("socket")
+            for standard in (0, 1):
+                os.dup2(connection, standard)
+            run_command(name, tree, original, options)
+            os._exit(0)
+        for descriptor in descriptors:
+            os.close(descriptor)
+        if code := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]):
+            return code if code > 0 else 128 - code  # as a shell reports a signal
+
+
+def run_command(name: str, tree: str, original: str | None, options: dict[str, int]) -> None:
+    """`original`: for reflinks, the tree's source."""
+    command = {"prescan": prescan, "serve": serve, "prepare": prepare, "check": check}[name]
     sys.meta_path.clear()  # an import, as for a traceback, would find its module in the volume
-    os.chroot(VOLUME)  # from here on, no link leads out of the tree
-    os.chdir("/")
     try:
+        if original is not None:
+            options["original"] = os.open(original, os.O_RDONLY | os.O_DIRECTORY)
+        os.chroot(tree)  # from here on, no link leads out of the tree
+        os.chdir("/")
         command(options)
     except (OSError, EOFError, ValueError) as error:
         path = getattr(error, "filename", None)

@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator
 from hashlib import sha256
 from operator import attrgetter
 
+from xxhash import xxh3_128_digest
+
 from worker.volumes.checksums.index import BLOCK, BLOCK_BYTES, Cursor, Entry, Row, Stamp, decode
 
 OPEN_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
@@ -21,14 +23,18 @@ _stamp: Callable[[os.stat_result], Stamp] = attrgetter(
 
 
 class Scan:
-    def __init__(self, earlier: Iterator[Row], beat: Callable[[], None], *, settled_before: int, live: bool) -> None:
+    def __init__(
+        self, earlier: Iterator[Row], beat: Callable[[], None], seed: int, *, settled_before: int, live: bool
+    ) -> None:
         """
         Args:
+            seed: of the fast hash, the same as for `earlier`.
             settled_before: every write to a file with an earlier ctime changes that ctime.
             live: the tree changes meanwhile, so paths that vanish are left out.
         """
         self._earlier = Cursor(earlier)
         self._beat = beat
+        self._seed = seed
         self._settled_before = settled_before
         self._live = live
         self._first_paths: dict[tuple[int, int], bytes] = {}
@@ -51,7 +57,7 @@ class Scan:
                 info = os.lstat(b"/" + path)
                 row = self._earlier.find(path)
                 if row is None or row[2] != _stamp(info):
-                    row = self._read(path, info)
+                    row = self._read(path, info, None if self.reread else row)
                 elif self.reread:
                     row = self._read_again(decode(row), info)
                 if stat.S_ISDIR(info.st_mode):
@@ -67,43 +73,43 @@ class Scan:
 
     def _with_link(self, row: Row, info: os.stat_result) -> Row:
         """The rename of a directory can change an inode's first path, and leaves its stamp as it is."""
-        path, _, stamp, blocks = row
+        path, _, stamp, blocks, hashes = row
         first = self._first_paths.setdefault((info.st_dev, info.st_ino), path)
         entry = decode(row)
         entry.link = b"" if first == path else first
-        return path, entry.record(), stamp, blocks
+        return path, entry.record(), stamp, blocks, hashes
 
-    def _read(self, path: bytes, info: os.stat_result) -> Row:
+    def _read(self, path: bytes, info: os.stat_result, earlier: Row | None) -> Row:
         mode = info.st_mode
         size = info.st_size if stat.S_ISREG(mode) else 0
         entry = Entry(path, mode, info.st_uid, info.st_gid, size, info.st_mtime_ns)
         if (self.skip_large and entry.is_large) or (self.skip_recent and info.st_ctime_ns >= self._settled_before):
-            return path, entry.record(), (), b""
+            return path, entry.record(), (), b"", b""
         if stat.S_ISREG(mode):
-            stamp = self._add_checksums(entry, info)
-            return path, entry.record(), stamp, entry.blocks
+            stamp, hashes = self._add_checksums(entry, info, earlier)
+            return path, entry.record(), stamp, entry.blocks, hashes
         # These are read by their path, which may lead to another inode by now. So they get no stamp.
         entry.xattrs = _digest_xattrs(b"/" + path)
         if stat.S_ISLNK(mode):
             entry.digest = os.readlink(b"/" + path)
         elif stat.S_ISCHR(mode) or stat.S_ISBLK(mode):
             entry.digest = b"%d" % info.st_rdev
-        return path, entry.record(), (), b""
+        return path, entry.record(), (), b"", b""
 
     def _read_again(self, earlier: Entry, info: os.stat_result) -> Row:
-        row = self._read(earlier.path, info)
-        _, _, stamp, _ = row
+        row = self._read(earlier.path, info, None)
+        _, _, stamp, _, _ = row
         if stamp and decode(row).digest != earlier.digest and len(self.altered) < 10:
             self.altered.append(earlier.path)
         return row
 
-    def _add_checksums(self, entry: Entry, info: os.stat_result) -> Stamp:
+    def _add_checksums(self, entry: Entry, info: os.stat_result, earlier: Row | None) -> tuple[Stamp, bytes]:
         stamp = _stamp(info)
         descriptor = os.open(b"/" + entry.path, OPEN_FLAGS)
         try:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
                 raise OSError(errno.EINVAL, "it was replaced during the copy")
-            blocks = self._hash_blocks(descriptor, entry.size)
+            blocks, hashes = self._hash_blocks(descriptor, entry.size, earlier)
             entry.xattrs = _digest_xattrs(descriptor)
             unchanged = _stamp(os.fstat(descriptor)) == stamp
         finally:
@@ -112,16 +118,29 @@ class Scan:
         entry.blocks = blocks if entry.is_large else b""
         # A ctime without a fraction may come from a file system that stores whole seconds.
         latest = info.st_ctime_ns + (0 if info.st_ctime_ns % 1_000_000_000 else 1_000_000_000)
-        return stamp if unchanged and latest < self._settled_before else ()
+        return stamp if unchanged and latest < self._settled_before else (), hashes if entry.is_large else b""
 
-    def _hash_blocks(self, descriptor: int, size: int) -> bytes:
-        blocks = bytearray()
+    def _hash_blocks(self, descriptor: int, size: int, earlier: Row | None) -> tuple[bytes, bytes]:
+        """Returns the blocks with their checksums, and with their fast hashes.
+
+        SHA-256 takes five times as long as reading. So a block keeps its checksum while its fast hash is the same.
+        """
+        old_blocks, old_hashes = earlier[3:] if earlier is not None else (b"", b"")
+        blocks, hashes, at = bytearray(), bytearray(), 0
         for number in _numbers_with_data(descriptor, size):
             self._beat()
             data = os.pread(descriptor, min(BLOCK_BYTES, size - number * BLOCK_BYTES), number * BLOCK_BYTES)
-            if not _ZEROS.startswith(data):
+            if _ZEROS.startswith(data):
+                continue
+            hashed = BLOCK.pack(number, xxh3_128_digest(data, self._seed))
+            while at < len(old_hashes) and BLOCK.unpack_from(old_hashes, at)[0] < number:
+                at += BLOCK.size
+            if old_hashes[at : at + BLOCK.size] == hashed:
+                blocks += old_blocks[at : at + BLOCK.size]
+            else:
                 blocks += BLOCK.pack(number, sha256(data).digest())
-        return bytes(blocks)
+            hashes += hashed
+        return bytes(blocks), bytes(hashes)
 
 
 def _digest_xattrs(file: int | bytes) -> bytes:

@@ -5,12 +5,9 @@ import struct
 from collections.abc import Iterator, Sequence
 from io import BufferedIOBase
 from itertools import chain
+from typing import Any
 
 from worker.volumes.checksums.index import Row, read_exactly
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 _BATCH_ROWS = 256
 _LENGTH = struct.Struct("!Q")
@@ -45,7 +42,7 @@ def tee(source: Iterator[Row], file: BufferedIOBase) -> Iterator[Row]:
     batch = []
     for row in source:
         batch.append(row)
-        _, _, _, blocks = row
+        _, _, _, blocks, _ = row
         if blocks or len(batch) == _BATCH_ROWS:  # the checksums of one large file can take megabytes
             write(file, batch)
             batch.clear()
