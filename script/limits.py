@@ -195,6 +195,11 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("the wait of `shoal site backup` (`--timeout`)", "cli.swarm.site.command.BACKUP_TIMEOUT_S", seconds),
         Limit("the delay before a failed backup is retried", "manager.volumes.backups.RETRY_NS", nanoseconds),
         Limit(
+            "the same for a default backup that has begun its local copy",
+            "manager.volumes.defaultbackups.RETRY_NS",
+            nanoseconds,
+        ),
+        Limit(
             "the delay before a failed check of a repository is retried",
             "manager.volumes.repositorychecks.CHECK_RETRY_NS",
             nanoseconds,

@@ -91,10 +91,12 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     failed_at: int = 0
     has_copied: bool = False
     """The last run has got as far as the local copy, so a repetition would load the node and freeze the service."""
+    attempts: int = 0
+    """How many default backups in a row have failed after that point (`defaultbackups.ATTEMPTS_MAX`)."""
     freeze_timed_out: bool = False
     """Of a default backup, since the last snapshot or request. The next one freezes only with a wide margin."""
     served_request: int = 0
-    """The last `SiteBackup.requested_at` that a default backup has answered."""
+    """The last `SiteBackup.requested_at` that the slot has answered."""
     served_stop: int = 0
     """The last `Service.stopped_at` that has made a backup due."""
     left_out: list[str] = []

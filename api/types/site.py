@@ -65,7 +65,9 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     requested: int = 0
     """The number of users' requests for a backup."""
     requested_at: int = 0
-    """When a user last asked for one. It also covers the data that the default has not backed up recently."""
+    """When a user last asked for one. It also covers the data."""
+    includes_labels: bool = False
+    """That request is also for the services with `shoal.backup`. One that release 0.10.0 has stored is not."""
     served: int = 0
     """`requested` at the start of the last run that has ended."""
     ready_at: int = 0
@@ -156,6 +158,17 @@ class MissingData(Api, kw_only=True):
     hint: str = ""
 
 
+class StopBackup(Api, kw_only=True):
+    """The backup of a slot that follows `shoal stop`."""
+
+    slot: str
+    stopped: list[str] = []
+    """The stopped services that use the slot's data."""
+    pending: bool = False
+    snapshot: str = ""
+    error: str = ""
+
+
 class SiteReport(Api, kw_only=True):
     repository: str = ""
     """Empty if the site is not backed up."""
@@ -174,11 +187,14 @@ class SiteReport(Api, kw_only=True):
     unchecked: list[str] = []
     """Always empty, because every repository is checked."""
     pending_data: list[str] = []
-    """The replicas whose default backup is under way, or waits for its turn."""
+    """The replicas whose backup is under way, or waits for its turn."""
     earlier_data: dict[str, str] = {}
-    """By service, the time of its oldest slot's snapshot, if that was made before the last request for a backup."""
+    """By service, the time of its oldest slot's snapshot, if no backup has begun since the last request for one.
+    Only a leader of release 0.10.0 skips data."""
+    stop_backups: list[StopBackup] | None = None
+    """None from a manager of release 0.10.0."""
     data_error: str = ""
-    """Which default backups have failed or are overdue, and which others have failed without any snapshot, and why."""
+    """Which backups of data have failed, which default ones are overdue, and why."""
     removed_services: dict[str, int] = {}
     """By name, the number of default snapshots that each removed service has left."""
     directories: list[str] = []

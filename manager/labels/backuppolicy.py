@@ -16,15 +16,12 @@ from api.types.mountsharing import holds_data, place_of
 from api.types.objects import Service
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import Mount, TaskSpec
-from base.clock import NS
 from manager.cron.schedule import CronSchedule, parse
 from manager.labels import disposable, volumelabels
-from manager.labels.volumelabels import MAX_FREEZE, BackupPolicy
+from manager.labels.volumelabels import BackupPolicy
 from manager.store.view import View
 
 DAILY: Final[CronSchedule] = parse(BACKUP, "0 3 * * *", "", "")
-FREEZE_NS: Final = 5 * NS
-"""Nobody has asked for a default backup, so it may hold requests up only for as long as clients wait."""
 
 
 def policy_of(view: View, service: Service) -> BackupPolicy | None:
@@ -101,8 +98,3 @@ def list_directories(view: View) -> list[str]:
     """The host directories that backups include, or will once the site has a repository."""
     mounts = (mount for service in view.all(Service) for mount in _covered_mounts(service, None, "bind"))
     return sorted(set(map(place_of, mounts)))
-
-
-def max_freeze_ns(service: Service) -> int:
-    labels = service.spec.labels
-    return volumelabels.duration_of(labels, MAX_FREEZE) if BACKUP in labels or MAX_FREEZE in labels else FREEZE_NS

@@ -59,13 +59,13 @@ def _configure_backups(operation: ops.SetSiteBackup, batch: Batch) -> None:
     if settings is None:
         _turn_off_backups(batch, stored)
     elif stored is None:
-        batch.put(SiteBackup(settings=settings, since=batch.now, requested=1, requested_at=batch.now))
+        batch.put(_request_data(SiteBackup(settings=settings, since=batch.now, requested=1), batch.now))
     elif stored.settings.repository_id == settings.repository_id:
         requested = stored.requested if stored.replaced_by else stored.requested + 1
-        batch.put(replace(stored, settings=settings, requested=requested, requested_at=batch.now, checked_at=0))
+        batch.put(_request_data(replace(stored, settings=settings, requested=requested, checked_at=0), batch.now))
     else:  # nothing that is known about the last repository applies to this one
         fresh = SiteBackup(meta=stored.meta, settings=settings, ancestors=stored.ancestors, since=batch.now)
-        fresh = replace(fresh, requested_at=batch.now)
+        fresh = _request_data(fresh, batch.now)
         taken_over_at = batch.now if stored.replaced_by else stored.taken_over_at
         batch.put(replace(fresh, requested=stored.requested + 1, term=stored.term, taken_over_at=taken_over_at))
 
@@ -88,7 +88,12 @@ def _request_backup(operation: ops.RequestSiteBackup, batch: Batch) -> None:
         raise Conflict(NOT_SET_UP)
     if operation.check:
         stored = replace(stored, checked_at=0, check_all=True)
-    batch.put(replace(stored, requested=stored.requested + 1, requested_at=batch.now))
+    batch.put(_request_data(replace(stored, requested=stored.requested + 1), batch.now))
+
+
+def _request_data(site: SiteBackup, now: int) -> SiteBackup:
+    """Each slot answers with a backup (`manager.volumes.siterequests`)."""
+    return replace(site, requested_at=now, includes_labels=True)
 
 
 # --- restores ---------------------------------------------------------------------------------------------------------

@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from api.rules.wording.logins import without_logins
-from api.types.labels import BACKUP
 from api.types.overview import Problem
 from api.types.site import CHECK_HINT, DATA_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
 from base.clock import rfc3339nano
@@ -14,7 +13,7 @@ from manager.site import contents, coverage
 from manager.site.schedule import OVERDUE_NS
 from manager.spec.checks import as_warning, swarm_problem
 from manager.store.view import View
-from manager.volumes import defaultbackups
+from manager.volumes import defaultbackups, siterequests
 
 SUSPENDED_CHECKS: Final = frozenset({"backup", "no-backup", "backup-check", "run-overdue", "no-success"})
 """Those about work that a rehearsal or a replaced swarm leaves out on purpose."""
@@ -28,6 +27,7 @@ def report(view: View, now: int = 0) -> SiteReport:
         rehearsal=view.is_rehearsal,
         services=len(services),
         missing_data=missing,
+        stop_backups=siterequests.list_stop_backups(view),
         directories=backuppolicy.list_directories(view),
         unprotected=sorted({name for row in missing if row.state in (NO_BACKUP, SCHEDULED) for name in row.services}),
         scheduled=sorted({name for row in missing if row.state == SCHEDULED for name in row.services}),
@@ -37,9 +37,10 @@ def report(view: View, now: int = 0) -> SiteReport:
         result.repository, result.snapshot = backup.settings.location, backup.snapshot
         result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
         result.pending, result.waiting = backup.requested > backup.served, backup.waiting
-        result.pending_data = defaultbackups.list_pending(view, backup)
+        result.pending_data = siterequests.list_pending(view, backup)
         result.earlier_data = _find_earlier_data(view, backup.requested_at)
-        result.data_error = _describe_failures(defaultbackups.find_failures(view, now) | _find_failed_labels(view))
+        failures = defaultbackups.find_failures(view, now) | siterequests.find_failed_labels(view)
+        result.data_error = _describe_failures(failures)
         removed = sorted(backup.removed_services.items())
         result.removed_services = {name: count for name, count in removed if view.service_named(name) is None}
         result.error, result.check_error = backup.error, backup.check_error
@@ -48,25 +49,10 @@ def report(view: View, now: int = 0) -> SiteReport:
 
 
 def _find_earlier_data(view: View, requested_at: int) -> dict[str, str]:
-    earlier = {}
-    for service in contents.lasting_services(view):
-        statuses = (service.slots[number].backup for number in defaultbackups.select_slots(view, service))
-        times = [status.taken_at for status in statuses if status is not None and status.snapshot]
-        if times and min(times) < requested_at:
-            earlier[service.spec.name] = time_text(min(times))
-    return earlier
-
-
-def _find_failed_labels(view: View) -> dict[str, str]:
-    """By slot, why a service with the label has no snapshot at all. A new attempt under way may still make one."""
-    return {
-        f"{service.spec.name}.{number}": status.error
-        for service in contents.lasting_services(view)
-        if BACKUP in service.spec.labels
-        for number, slot in sorted(service.slots.items())
-        if (status := slot.backup) is not None and not slot.removed_at
-        if status.error and not status.snapshot and not status.run_id
-    }
+    """By the managers' clock, because the time of a snapshot is its node's."""
+    skipped = [slot for slot in siterequests.list_slots(view) if 0 < slot.status.started_at < requested_at]
+    skipped.sort(key=lambda slot: slot.status.taken_at, reverse=True)
+    return {slot.service.spec.name: time_text(slot.status.taken_at) for slot in skipped}
 
 
 def _describe_failures(failures: Mapping[str, str]) -> str:

@@ -29,7 +29,7 @@ from manager.labels.definitions import is_replicated
 from manager.replication import backups as member_backups
 from manager.replication import members
 from manager.store.view import View
-from manager.volumes import defaultbackups, repositorychecks
+from manager.volumes import defaultbackups, repositorychecks, siterequests
 from manager.volumes.targets import is_ready
 
 RETRY_NS: Final = 10 * 60 * NS
@@ -126,13 +126,18 @@ def plan_backups(
     is_default, site = policy is not None and policy.is_default, view.site_backup()
     if is_default and defaultbackups.is_suspended(view, service) and not defaultbackups.is_running(service):
         return service, None
-    selected = defaultbackups.select_slots(view, service) if is_default else []
+    selected = defaultbackups.select_slots(view, service) if policy is not None else []
+    # The data of a service that a restore holds is on a lost node.
+    site_of_requests = None if defaultbackups.is_suspended(view, service) else site
     serving = None
     if policy is not None and is_replicated(service.spec.labels):
         serving = _find_current_members(view, service)
-        service = _with_one_member(service, serving, policy, now)
+        service = _with_one_member(service, serving, policy, site_of_requests, now)
     slots, wakes = dict(service.slots), []
     for number, slot in service.slots.items():
+        is_selected = number in selected
+        # A removed slot of a service with the label gets no further scheduled backups.
+        is_wanted = is_selected and (is_default or _is_awaited(view, service, number, site_of_requests))
         if policy is None:
             slots[number] = replace(slot, backup=None)
         elif not slot.home and slot.backup is not None and slot.backup.run_id:
@@ -140,17 +145,19 @@ def plan_backups(
             slots[number] = replace(slot, backup=_record_end(slot.backup, "no node has the volumes any more", now))
         elif serving is not None and slot.backup is None:
             continue  # another member is backed up
-        elif slot.home and _takes_part(service, slot, number in selected if is_default else None):
+        elif slot.home and (is_wanted or _takes_part(service, slot, is_default=is_default)):
             status = slot.backup or BackupStatus(since=now, started_at=now)
             if not policy.repository and site is not None:
                 status = _following_site(status, site)
             status = _with_location(status, _repository_location(view, policy))
-            if is_default and site is not None:
-                status = defaultbackups.with_request(view, service, number, status, site)
+            if is_selected and site_of_requests is not None:
+                status = siterequests.with_request(service, slot, status, site_of_requests)
             status = _after_stop(view, defaultbackups.list_stopped_users(view, service, number), status)
             due = policy.schedule.next(status.started_at)
             if status.error and not (is_default and status.has_copied):
                 due = min(due, status.failed_at + RETRY_NS)
+            elif status.error and 0 < status.attempts < defaultbackups.ATTEMPTS_MAX:
+                due = min(due, status.failed_at + defaultbackups.RETRY_NS)
             if is_default and (is_busy or not defaultbackups.may_start(view, service, slot, status, now)):
                 due = max(due, now + TASK_WAIT_NS)
             check_due = repositorychecks.check_time(view, service, number, status, policy)
@@ -195,7 +202,9 @@ def _find_current_members(view: View, service: Service) -> Collection[int]:
     return [slot for slot, task in newest.items() if task.was_stopped and task.status.ran_at and not task.unreachable]
 
 
-def _with_one_member(service: Service, serving: Collection[int], policy: labels.BackupPolicy, now: int) -> Service:
+def _with_one_member(
+    service: Service, serving: Collection[int], policy: labels.BackupPolicy, site: SiteBackup | None, now: int
+) -> Service:
     """For a replicated service. The status goes to a serving member only when a backup is due, so that a restart of
     its member changes nothing."""
     holder = member_backups.find_holder(service)
@@ -210,6 +219,7 @@ def _with_one_member(service: Service, serving: Collection[int], policy: labels.
     slot = service.slots[holder]
     assert slot.backup is not None
     is_due = bool(slot.backup.error) or policy.schedule.next(slot.backup.started_at) <= now
+    is_due = is_due or siterequests.is_requested(service, slot, site)
     if member in (None, holder) or not (is_due or slot.removed_at or not slot.home):
         return member_backups.hand_over(service, holder)
     assert member is not None
@@ -231,17 +241,22 @@ def choose_requested_member(view: View, service: Service, slot: int) -> tuple[Se
     return (member_backups.hand_over(service, member) if member in service.slots else service), member
 
 
-def _takes_part(service: Service, slot: SlotStatus, is_selected: bool | None) -> bool:
-    """A removed slot's data does not change. At scale 0 a restore needs it, so it gets one snapshot.
+def _is_awaited(view: View, service: Service, number: int, site: SiteBackup | None) -> bool:
+    """Whether a command waits for a backup of the slot that is not due yet."""
+    slot = service.slots[number]
+    stopped_at = max((user.stopped_at for user in defaultbackups.list_stopped_users(view, service, number)), default=0)
+    served_stop = slot.backup.served_stop if slot.backup is not None else 0
+    return siterequests.is_requested(service, slot, site) or stopped_at != served_stop
 
-    Args:
-        is_selected: by the default; None for a service with the label.
-    """
+
+def _takes_part(service: Service, slot: SlotStatus, *, is_default: bool) -> bool:
+    """For a slot that neither the default nor a command has selected. A removed slot's data does not change. At scale
+    0 a restore needs it, so it gets one snapshot."""
     status = slot.backup
     if status is not None and status.run_id:
         return True
-    if is_selected is not None:
-        return is_selected
+    if is_default:
+        return False
     if not slot.removed_at:
         return True
     is_owed = status is not None and not status.snapshot and (not status.started_at or bool(status.error))
@@ -378,15 +393,9 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
             continue
         tasks = [task for task in view.tasks_of_slot(service.id, number) if task.node_id == status.node_id]
         task = next((task for task in tasks if task.status.state is TaskState.RUNNING and task.wanted), None)
-        # Nothing writes to the files of a stopped service, and no task could run the command.
-        command = "" if service.stopped_at else policy.command
-        if (
-            command
-            and task is None
-            and not status.checking
-            and not service.slots[number].removed_at
-            and now < status.started_at + TASK_WAIT_NS
-        ):
+        # Nothing writes to the files of a stopped service or a removed slot, and no task could run the command.
+        command = "" if service.stopped_at or service.slots[number].removed_at else policy.command
+        if command and task is None and not status.checking and now < status.started_at + TASK_WAIT_NS:
             continue
         template = task.spec if task is not None else None
         volumes, binds = defaultbackups.contents_of(view, service, number, template)
@@ -404,7 +413,7 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
             keep={} if _is_in_doubt(view, status, policy) else policy.keep,
             command=command,
             container_id=task.status.container_id if task is not None else "",
-            max_freeze_ns=backuppolicy.max_freeze_ns(service),
+            max_freeze_ns=labels.duration_of(service.spec.labels, labels.MAX_FREEZE),
             identities={
                 name: identity
                 for volume_set in sets
@@ -468,4 +477,5 @@ def _record_report(status: BackupStatus, report: VolumeReport, now: int) -> Back
         after = replace(after, check_error="", damaged=False)
     left_out = [name[:255] for name in report.left_out[:100]] if report.done else status.left_out
     timed_out = report.freeze_timed_out or (status.freeze_timed_out and not report.snapshot)
+    after = replace(after, attempts=defaultbackups.count_attempts(status, report))
     return replace(after, has_copied=report.has_copied, left_out=left_out, freeze_timed_out=timed_out)

@@ -3,16 +3,13 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from api.types.labels import BACKUP
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service
-from api.types.site import SiteBackup
 from api.types.stacks import StackLock
 from api.types.swarm import TaskSpec
+from api.types.volumeorders import VolumeReport
 from base.clock import NS
-from manager.data import origins
 from manager.data.records import stack_of
 from manager.labels import backuppolicy
 from manager.labels.backuppolicy import DAILY
@@ -20,8 +17,9 @@ from manager.labels.definitions import is_replicated
 from manager.store.view import View
 from manager.volumes.targets import is_ready
 
-RECENT_NS: Final = 24 * 3600 * NS
-"""`shoal site backup` leaves out data with a snapshot of this age or less."""
+RETRY_NS: Final = 3600 * NS
+ATTEMPTS_MAX: Final = 3
+"""For one night, of backups that fail after their local copy has begun. Each attempt loads the node."""
 OVERDUE_NS: Final = 12 * 3600 * NS
 """After the scheduled time. The runs take turns, so the last one may start hours later."""
 
@@ -54,7 +52,7 @@ def contents_of(view: View, service: Service, number: int, template: TaskSpec | 
 def find_owners(view: View, service: Service, slot: int = 0) -> dict[str, str]:
     """By the names in a snapshot, the other services that back up data of this slot, or of any slot."""
     owners: dict[str, str] = {}
-    for number in _slots_with_data(service):
+    for number in find_slots_with_data(service):
         if slot in (0, number):
             own = _mounted(service, number)
             taken = _find_taken(view, service, number, own.places)
@@ -91,7 +89,7 @@ def _find_taken(view: View, service: Service, number: int, places: set[str]) -> 
         sources = (mount.source for mount in other.spec.task_template.container_spec.mounts)
         if not any(source in places or "{{" in source for source in sources):
             continue
-        for other_number, slot in _slots_with_data(other).items():
+        for other_number, slot in find_slots_with_data(other).items():
             if slot.home == home and _comes_first(other, other_number, service, number):
                 earlier.append((other, other_number))
     earlier.sort(key=lambda one: (BACKUP not in one[0].spec.labels, one[0].meta.created_at, one[0].id), reverse=True)
@@ -106,7 +104,7 @@ def _comes_first(other: Service, other_number: int, service: Service, number: in
     return (other.meta.created_at, other.id, other_number) < (service.meta.created_at, service.id, number)
 
 
-def _slots_with_data(service: Service) -> dict[int, SlotStatus]:
+def find_slots_with_data(service: Service) -> dict[int, SlotStatus]:
     """At scale 0, the slots that the service had: `shoal run` can still write there."""
     started = {number: slot for number, slot in sorted(service.slots.items()) if slot.home}
     return {number: slot for number, slot in started.items() if not slot.removed_at} or started
@@ -114,7 +112,7 @@ def _slots_with_data(service: Service) -> dict[int, SlotStatus]:
 
 def select_slots(view: View, service: Service) -> list[int]:
     """Those that are backed up."""
-    return [number for number in _slots_with_data(service) if contents_of(view, service, number).places]
+    return [number for number in find_slots_with_data(service) if contents_of(view, service, number).places]
 
 
 def is_suspended(view: View, service: Service) -> bool:
@@ -134,28 +132,11 @@ def is_running(service: Service) -> bool:
     return BACKUP not in service.spec.labels and any(runs)
 
 
-def is_requested(slot: SlotStatus, site: SiteBackup) -> bool:
-    """Whether the last `shoal site backup` waits for this slot."""
-    if slot.backup is None:
-        return slot.created_at < site.requested_at
-    return slot.backup.served_request != site.requested_at
-
-
-def with_request(view: View, service: Service, number: int, status: BackupStatus, site: SiteBackup) -> BackupStatus:
-    """Answer the last `shoal site backup`: a backup is due at once, unless the present data has a recent snapshot."""
-    if status.run_id:
-        return status  # its result decides
-    slot, after = service.slots[number], replace(status, served_request=site.requested_at)
-    if not is_requested(slot, site):
-        return after
-    contents, present = contents_of(view, service, number), origins.origins_of_slot(view, service, number)
-    names = {*contents.volumes, *contents.binds} - set(status.left_out)
-    has_all = all(origins.has_data(status.volumes, status.origins, name, present.get(name, "")) for name in names)
-    # While the repository is damaged, the last snapshot may be one that no restore takes.
-    is_recent = status.taken_at > site.requested_at - RECENT_NS and not site.damaged
-    if status.snapshot and not status.error and has_all and is_recent:
-        return after
-    return replace(after, started_at=0, freeze_timed_out=False)
+def count_attempts(status: BackupStatus, report: VolumeReport) -> int:
+    """`BackupStatus.attempts` after a run. A freeze that has timed out would do so again, so it ends the attempts."""
+    if not report.error or not report.has_copied or report.snapshot:
+        return 0
+    return ATTEMPTS_MAX if report.freeze_timed_out else status.attempts % ATTEMPTS_MAX + 1
 
 
 def may_start(view: View, service: Service, slot: SlotStatus, status: BackupStatus, now: int) -> bool:
@@ -169,18 +150,6 @@ def _iter_slots(view: View, services: Iterable[Service]) -> Iterator[tuple[Servi
     for service in filter(backuppolicy.has_default, services):
         if not is_suspended(view, service):
             yield from ((service, number, service.slots[number]) for number in select_slots(view, service))
-
-
-def list_pending(view: View, site: SiteBackup) -> list[str]:
-    """The slots for which `shoal site backup` waits."""
-    names = []
-    for service, number, slot in _iter_slots(view, view.all(Service)):
-        status = slot.backup
-        if status is None and is_replicated(service.spec.labels):
-            continue  # another member is backed up
-        if is_requested(slot, site) or (status is not None and (status.run_id or not status.started_at)):
-            names.append(f"{service.spec.name}.{number}")
-    return sorted(names)
 
 
 def find_failures(view: View, now: int) -> dict[str, str]:

@@ -207,9 +207,10 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "secret.DependencySpec": Fields("Name Labels Templating", Data=hide_all),
     "site.MissingData": Fields("Name Services Paths State Hint"),
+    "site.StopBackup": Fields("Slot Stopped Pending Snapshot", Error=mask_error),
     "site.SiteReport": Fields(
         "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held "
-        "Unchecked MissingData PendingData EarlierData RemovedServices Directories",
+        "Unchecked MissingData PendingData EarlierData StopBackups RemovedServices Directories",
         DataError=mask_error,
         Waiting=mask_error,
         Repository=mask_text,

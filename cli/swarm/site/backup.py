@@ -129,14 +129,7 @@ def _await_backup(client: Client, timeout_s: float) -> str:
     if failure := _describe_failure(report):
         raise Upstream(failure)
     warn_about(report)
-    lines = [f"made snapshot {report.snapshot} of the site in {report.repository}"]
-    if report.earlier_data:  # whoever gives up a host now would lose the writes since then
-        names, age = sorted(report.earlier_data), format_age(min(report.earlier_data.values()), time.time_ns())
-        lines.append(
-            f"the data of {', '.join(names)} was not backed up now; the oldest of these snapshots is {age} old. "
-            f"To back it up now, run: {'; '.join(f'shoal volume backup {name}' for name in names)}"
-        )
-    return "\n".join(map(output.make_printable, lines))
+    return output.make_printable(f"made snapshot {report.snapshot} of the site in {report.repository}")
 
 
 def _describe_failure(report: SiteReport) -> str:
@@ -150,6 +143,9 @@ def _describe_failure(report: SiteReport) -> str:
         return f"snapshot {report.snapshot} lacks the build of {', '.join(report.missing_builds)}, which no node has"
     if report.data_error:
         return f"the backup lacks the data of {report.data_error}. Hint: {DATA_HINT}"
+    if names := sorted(report.earlier_data):  # whoever gives up a host now would lose the writes since their snapshots
+        commands = "; ".join(f"shoal volume backup {name}" for name in names)
+        return f"the data of {', '.join(names)} was not backed up now. To do that, run: {commands}"
     return ""
 
 

@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
@@ -21,6 +22,7 @@ from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
+from cli.swarm.common.times import format_age
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock, stack_path
 from cli.swarm.deploy.model import mounts_of
 from cli.swarm.deploy.values import requests
@@ -282,7 +284,10 @@ def _remove_volume(client: Client, row: SwarmVolume) -> None:
 
 def _describe_deletion(row: SwarmVolume) -> str:
     size = f" ({human_size(row.size)})" if row.size >= 0 else ""
-    return f"delete volume {row.name} on {row.node} and all its data{size}"
+    snapshot = "which has no snapshot"
+    if row.backup is not None and row.backup.snapshot:
+        snapshot = f"whose last snapshot is {format_age(row.backup.time, time.time_ns())} old"
+    return f"delete volume {row.name} on {row.node} and all its data{size}, {snapshot}"
 
 
 def remove_volumes(client: Client, args: argparse.Namespace) -> str:

@@ -11,17 +11,19 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import Cancelled, Conflict, InvalidArgument, NotFound
+from api.errors import Cancelled, Conflict, InvalidArgument, NotFound, Unavailable
 from api.rules.rollout.templates import is_same_template
 from api.rules.stacks import confirmedplan
 from api.types.labels import STACK_LABEL
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport
+from api.types.site import SiteReport, StopBackup
 from api.types.stacks import ONE_OFF_LABEL, TIMEOUT_S
 from api.types.swarm_views import ServiceView
 from cli import consent, output
 from cli.parser import SERVICE, STACK, Parser
 from cli.progress import Progress as Display
+from cli.progress import show_elapsed_time
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.polling import Poll
@@ -53,7 +55,7 @@ def stop(words: Sequence[str]) -> str:
     parser = Parser(
         "stop",
         "Stop a stack or services until shoal start, in the reverse order of their dependencies. Scheduled runs and "
-        "autoscaling are suspended. Counts, data and history stay.",
+        "autoscaling are suspended. Counts, data and history stay. It waits for a last backup of the data.",
         ["", "shop-staging --yes", "web worker"],
     )
     consent.add_flags(parser)
@@ -74,9 +76,11 @@ def stop(words: Sequence[str]) -> str:
             return f"{names}: already stopped"
         with _explain_interruption(f"shoal stop {names} stops the rest, and shoal start {names} undoes it"):
             _stop_all(client, selection, args.timeout)
-    if any(selection.chosen[name].spec["TaskTemplate"].get("ContainerSpec", {}).get("Mounts") for name in running):
-        output.note("data with backups now gets one more. Keep its hosts running until shoal volume ls shows that")
-    return consent.conclude(f"stopped {', '.join(selection.chosen)}", f"To resume, run shoal start {names}")
+    lines = [f"stopped {', '.join(selection.chosen)}"]
+    # Without the locks, so that another command can start the services meanwhile.
+    with _explain_interruption(f"the services stay stopped, and their backup goes on. shoal stop {names} waits for it"):
+        lines += _await_backups(client, selection, args.timeout)
+    return consent.conclude("\n".join(lines), f"To resume, run shoal start {names}")
 
 
 def start(words: Sequence[str]) -> str:
@@ -191,6 +195,33 @@ def _stop_all(client: Client, selection: _Selection, timeout_s: int) -> None:
         raise Conflict(
             "\n".join(["the services stay stopped, but not all their tasks are known to have ended:", *late])
         )
+
+
+def _await_backups(client: Client, selection: _Selection, timeout_s: int) -> list[str]:
+    """Returns a line for each snapshot. Raises Unavailable, because the user may give the hosts up next."""
+
+    def read() -> list[StopBackup]:
+        report = call_with_retries(lambda: client.get("/swarm/site", SiteReport))
+        if report.stop_backups is None:
+            output.note("data with backups now gets one more. Keep its hosts running until shoal volume ls shows that")
+        return [backup for backup in report.stop_backups or () if selection.chosen.keys() & backup.stopped]
+
+    backups, poll = read(), Poll(timeout_s)
+    expected = {backup.slot for backup in backups}
+    if any(backup.pending for backup in backups):
+        with show_elapsed_time("backing up the data"):
+            while any(backup.pending for backup in backups) and not poll.expired:
+                poll.pause()
+                backups = read()
+    reasons = dict.fromkeys(expected - {backup.slot for backup in backups}, "another command has cancelled it")
+    for backup in backups:
+        if backup.pending or backup.error:
+            reasons[backup.slot] = backup.error or f"it has not ended after {timeout_s} s, and goes on"
+    if reasons:
+        lines = [f"{slot}: {output.make_printable(reason)}" for slot, reason in sorted(reasons.items())]
+        hint = "Keep their hosts until shoal volume ls shows a snapshot. shoal volume backup SERVICE tries again"
+        raise Unavailable("\n".join(["the services were stopped, but their last writes have no backup:", *lines, hint]))
+    return [f"made snapshot {backup.snapshot} of {backup.slot}" for backup in backups if backup.snapshot]
 
 
 def _read_stop(client: Client, service_id: str) -> Progress:

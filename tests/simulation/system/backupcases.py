@@ -49,9 +49,9 @@ async def one_command_backs_up_all_data_and_changes_nothing(user):
     assert "warning" not in (await user.deploy()).output  # its checker finds a container that was replaced
 
     await _succeeds(world, "site", "backup")
-    assert len(_backed_up(world)) == 2, "the snapshots are of the last day"
+    assert _backed_up(world, 2) == ["shop_store.1", "shop_web.1"]
     await _succeeds(world, "volume", "backup", DATABASE.full_name)
-    assert _backed_up(world, 2) == ["shop_store.1"]
+    assert _backed_up(world, 4) == ["shop_store.1"]
     command = await user.return_to_older_data(DATABASE, "restore", "--replace")
     assert command.status == 0, command.output
 
@@ -100,12 +100,10 @@ async def data_without_space_is_one_fault_and_fails_the_command(user):
 
     headroom.spare_bytes = spare
     await world.sleep(700)
-    assert _backed_up(world) == ["shop_web.1"], "it is not repeated that day"
+    assert _backed_up(world) == ["shop_web.1"], "it is not repeated within an hour"
     done = await world.shoal("site", "backup")
     assert done.status == 0, done.output
-    assert "the data of shop_web was not backed up now" in done.output
-    assert "run: shoal volume backup shop_web" in done.output
-    assert _backed_up(world) == ["shop_queue.1", "shop_store.1", "shop_web.1"]
+    assert _backed_up(world, 1) == ["shop_queue.1", "shop_store.1", "shop_web.1"]
 
 
 async def after_damage_backups_are_made_but_fail_until_a_check_passes(user):

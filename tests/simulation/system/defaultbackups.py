@@ -1,7 +1,5 @@
 """Backups without a label, beside renames, moves and removals."""
 
-import time
-
 from tests.simulation.system import kernel
 from tests.simulation.system.containers import ROWS
 from tests.simulation.system.disasters import GUARANTEE, back_up_site, lose_all_hosts
@@ -43,28 +41,20 @@ async def begin_default_backups(user, rng):
 
 @step(2, since=SINCE)
 async def check_default_backups(user, rng):
-    """After a `shoal site backup` that has succeeded, the repository has rows of each database without a label."""
+    """After a `shoal site backup` that has succeeded, the repository has a new snapshot with the rows of each
+    database."""
     world = user.world
     if not user.is_calm() or not await world.until_quiet():
         await world.sleep(NIGHT_S)
         return
     labels = {found["Spec"]["Name"]: found["Spec"]["Labels"] for found in await world.inspect("/services")}
     databases = [found for found in world.containers() if found.role == "db" and found.slot == "1"]
+    earlier = len(world.repository.snapshots)
     async with user.without_side_effects("a backup of the site"):
         has_succeeded = await back_up_site(user, rng)
     user.require(has_succeeded, GUARANTEE, f"the backup has failed without a fault:\n{world.transcript[-1].output}")
-    from manager.labels import backuppolicy
-
-    # The command accepts a snapshot of the last day. The next night must bring one of the data where it is now.
-    earlier = 0
-    if backuppolicy.DAILY.next(now := time.time_ns()) <= now + NIGHT_S * 10**9:
-        earlier = len(world.repository.snapshots)
-        await world.sleep(2 * NIGHT_S)
     for found in databases:
-        sharing = [other.service for other in databases if other.data_volume == found.data_volume]
-        is_named = not found.data_volume.startswith("/") and "com.docker.stack.deployed-by" in labels[found.service]
-        if is_named and not any("shoal.backup" in labels[name] for name in sharing):
-            # Also one from a label that was removed since, if it is in the site's repository.
+        if not found.data_volume.startswith("/") and "com.docker.stack.deployed-by" in labels[found.service]:
             rows = [
                 made.files.get(found.data_volume, {}).get(ROWS, "") for made in world.repository.snapshots[earlier:]
             ]

@@ -72,8 +72,10 @@ async def a_stack_stops_in_order_stays_quiet_and_returns_as_it_was(user):
     events, snapshots = _record_events(world), len(default_snapshots(world))
     await stop(user, STACK)
     assert [event for event in events if event[1] != "shop_tick"][-1] == ("exited", "shop_store")
-    await world.sleep(400)
     (last,) = default_snapshots(world)[snapshots:]
+    assert f"made snapshot {last.id[:8]} of shop_store.1" in world.transcript[-1].output
+    await world.sleep(400)
+    assert default_snapshots(world)[-1] is last
     assert last.files["shop_data"][ROWS].splitlines()[-1] == world.observer.datasets["store"].last_row
     assert await world.inspect("/swarm/troubles") == []
     assert "stopped" in await _succeeds(world, "ls")

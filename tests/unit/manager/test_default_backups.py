@@ -30,7 +30,7 @@ from manager.labels.volumelabels import backup_policy
 from manager.site import coverage
 from manager.site.report import report, site_problems
 from manager.site.snapshots import SiteSnapshot, choose_snapshot
-from manager.volumes import backups, defaultbackups, problems, repositorychecks, requests
+from manager.volumes import backups, problems, repositorychecks, requests, siterequests
 from tests.unit.manager import make
 from tests.unit.manager.test_site import FRESH, SETTINGS, named, view_of
 
@@ -84,7 +84,7 @@ def test_the_default_has_the_writable_volumes_and_the_projects_directories():
     ]
     order = order_of(deployed(labels={"shoal.disposable": "/cache"}, mounts=mounts))
     assert (order.volumes, list(order.binds.values())) == (["data"], [UPLOADS.source])
-    assert (order.is_default, order.keep, order.max_freeze_ns) == (True, {"daily": 14}, 5 * NS)
+    assert (order.is_default, order.keep, order.max_freeze_ns) == (True, {"daily": 14}, 30 * NS)
 
 
 def test_other_services_have_no_default():
@@ -132,23 +132,76 @@ def test_they_give_way_to_a_deployment():
     assert orders(deployed(status=copied), lock), "the freeze is over"
 
 
-@pytest.mark.parametrize("has_copied", [False, True])
-def test_only_a_failure_before_the_copy_is_repeated_that_day(has_copied):
-    failure = VolumeReport(id="run", error="no", has_copied=has_copied)
-    failed = backups.apply_report(planned(deployed()), "a", failure, NIGHT)
-    assert starts(failed, now=NIGHT + HOUR) is not has_copied
+def fail(service, now, **report):
+    return backups.apply_report(planned(service, now=now), "a", VolumeReport(id="run", error="no", **report), now)
+
+
+def test_a_failure_before_the_copy_is_repeated_after_ten_minutes():
+    assert starts(fail(deployed(), NIGHT), now=NIGHT + HOUR // 6)
+
+
+def test_a_refused_backup_is_tried_twice_more_an_hour_apart_each_night():
+    service = deployed()
+    for night in (NIGHT, NIGHT + 24 * HOUR):
+        for now in (night, night + HOUR, night + 2 * HOUR):
+            assert not starts(service, now=now - NS)
+            assert starts(service, now=now)
+            service = fail(service, now, has_copied=True)
+
+
+def test_a_freeze_that_has_timed_out_waits_for_the_next_night():
+    failed = fail(deployed(), NIGHT, has_copied=True, freeze_timed_out=True)
+    assert not starts(failed, now=NIGHT + 24 * HOUR - NS)
     assert starts(failed, now=NIGHT + 24 * HOUR)
 
 
-@pytest.mark.parametrize(("age", "volumes", "is_due"), [(23, ["data"], False), (25, ["data"], True), (1, ["x"], True)])
-def test_a_request_covers_data_without_a_snapshot_of_the_last_day(age, volumes, is_due):
-    noon = NIGHT + 9 * HOUR
-    status = BackupStatus(started_at=NIGHT, snapshot="s", taken_at=noon - age * HOUR, volumes=volumes)
-    site = replace(SITE, requested_at=noon)
-    assert defaultbackups.list_pending(view_of(site, node(), deployed(status=status)), site) == ["db.1"]
-    after = planned(deployed(status=status), now=noon, site=site)
-    assert bool(after.slots[1].backup.run_id) is is_due
-    assert bool(defaultbackups.list_pending(view_of(site, node(), after), site)) is is_due
+RECENT = BackupStatus(started_at=NIGHT, snapshot="s", taken_at=NIGHT, volumes=["data"])
+REQUESTED = replace(SITE, requested_at=NIGHT + NS, includes_labels=True)
+YEARLY = {"shoal.backup": "@yearly"}
+
+
+@pytest.mark.parametrize("removed_at", [0, 1], ids=["running", "at scale 0"])
+@pytest.mark.parametrize("labels", [{}, YEARLY], ids=["default", "label"])
+def test_a_request_gets_a_new_snapshot_of_all_data(labels, removed_at):
+    def state(service):
+        found = report(view_of(REQUESTED, node(), service), NIGHT + HOUR)
+        return found.pending_data, [*found.earlier_data]
+
+    service = replace(deployed(labels=labels), slots={1: SlotStatus(home="a", backup=RECENT, removed_at=removed_at)})
+    assert state(service) == (["db.1"], ["db"])
+    service = planned(service, now=NIGHT + 2 * NS, site=REQUESTED)
+    assert state(service) == (["db.1"], []), "no backup has begun"
+    service = backups.apply_report(service, "a", VolumeReport(id="run", done=True, snapshot="new"), NIGHT + 3 * NS)
+    assert state(service) == ([], [])
+    assert not starts(service, now=NIGHT + HOUR, site=REQUESTED)
+
+
+def test_a_run_that_began_before_the_request_does_not_answer_it():
+    service = planned(planned(deployed()), now=NIGHT + 2 * NS, site=REQUESTED)
+    service = backups.apply_report(service, "a", VolumeReport(id="run", done=True, snapshot="s"), NIGHT + 3 * NS)
+    assert siterequests.list_pending(view_of(REQUESTED, node(), service), REQUESTED) == ["db.1"], "it counts as done"
+    assert starts(service, now=NIGHT + 4 * NS, site=REQUESTED)
+
+
+def test_a_request_from_before_the_upgrade_freezes_no_service_with_the_label():
+    site = replace(REQUESTED, includes_labels=False)
+    assert not starts(deployed(labels=YEARLY, status=RECENT), now=NIGHT + HOUR, site=site)
+
+
+@pytest.mark.parametrize("labels", [{}, YEARLY], ids=["default", "label"])
+@pytest.mark.parametrize("result", [{"snapshot": "last", "done": True}, {"error": "no space"}], ids=["made", "failed"])
+def test_the_report_has_the_backup_of_a_stop(labels, result):
+    def state(service):
+        (backup,) = report(view_of(SITE, node(), service, deployed("other", mounts=[UPLOADS]))).stop_backups
+        assert (backup.slot, backup.stopped) == ("db.1", ["db"])
+        return backup.pending, backup.error or backup.snapshot
+
+    service = replace(deployed(labels=labels, status=RECENT), stopped_at=NIGHT + NS)
+    assert state(service) == (True, ""), "an earlier snapshot counts"
+    service = planned(service, now=NIGHT + 2 * NS)
+    assert state(service) == (True, "")
+    ended = backups.apply_report(service, "a", VolumeReport(id="run", **result), NIGHT + 3 * NS)
+    assert state(ended) == (False, result.get("error") or "last")
 
 
 def test_failed_and_overdue_data_is_one_fault():
@@ -301,13 +354,13 @@ def test_a_new_disposable_label_takes_backups_away():
     assert lost(OWN, OWN | {"shoal.disposable": "true"}) == lost({}, {}) == []
 
 
-def test_a_label_that_has_failed_without_any_snapshot_fails_the_sites_backup():
+def test_a_label_that_has_failed_fails_the_sites_backup():
     def error(**status):
         service = deployed(labels={"shoal.backup": "@daily"}, status=replace(WAITING, **status))
         return report(view_of(SITE, node(), service), NIGHT).data_error
 
-    assert error(error="no space") == "db.1: no space"
-    assert error() == error(error="no space", snapshot="s") == ""
+    assert error(error="no space") == error(error="no space", snapshot="s") == "db.1: no space"
+    assert error() == ""
 
 
 def test_one_snapshot_in_the_sites_repository_outranks_a_dropped_label():
@@ -315,13 +368,6 @@ def test_one_snapshot_in_the_sites_repository_outranks_a_dropped_label():
     slots = {1: SlotStatus(home="a", backup=status), 2: SlotStatus(home="b", backup=WAITING)}
     service = replace(deployed(), slots=slots, previous_spec=deployed(labels=OWN).spec)
     assert backups.last_repository_of(view_of(SITE, service), service).location == SETTINGS.location
-
-
-@pytest.mark.parametrize("damaged", [False, True])
-def test_no_snapshot_is_recent_while_the_site_is_damaged(damaged):
-    status = BackupStatus(started_at=NIGHT, snapshot="s", taken_at=NIGHT, volumes=["data"])
-    site = replace(SITE, requested_at=NIGHT + HOUR, damaged=damaged)
-    assert starts(deployed(status=status), now=NIGHT + HOUR, site=site) is damaged
 
 
 def test_a_backup_and_a_restore_name_the_owner_of_shared_data():
