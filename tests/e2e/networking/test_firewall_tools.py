@@ -101,6 +101,11 @@ def check_user_chain(site, suffix):
     site.admin(f"{both} $t -F FORWARD; $t -P FORWARD DROP; done")
     until(lambda: "SHOAL-" in site.admin(f"iptables{suffix} -S FORWARD"))
     site.expect(closed, forwarded)
+    # The usual allowlist ends with a rule that has no condition.
+    allowlist = "$t -A DOCKER-USER -m conntrack --ctstate RELATED,ESTABLISHED -j RETURN; $t -A DOCKER-USER -j DROP"
+    site.admin(f"{both} $t -F FORWARD; $t -F DOCKER-USER; {allowlist}; done")
+    until(lambda: "SHOAL-" in site.admin(f"iptables{suffix} -S FORWARD"))
+    site.expect(closed, forwarded)
     site.admin(f"{both} $t -F DOCKER-USER; done")
     site.expect(opened, forwarded)
     assert site.admin(f"iptables{suffix} -S FORWARD").count("DOCKER-USER") == 1

@@ -11,7 +11,7 @@ import pytest
 from api.types.firewall import PORT_RANGE, FilteredPort, NodeFirewall
 from cli.host import closingports
 from cli.swarm.common import firewalls
-from worker.engine.networks.firewall import foreignrules, gate, hints, legacy, userchain
+from worker.engine.networks.firewall import foreign, foreignrules, gate, hints, legacy, userchain
 from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, ForeignChain
 from worker.engine.networks.firewall.hints import Hints, InputRules, Opening
 from worker.engine.networks.firewall.inputchains import IPTABLES, InputChains
@@ -38,6 +38,15 @@ def test_the_upgrade_lists_the_rules_exactly_where_the_daemon_adds_a_jump(rules,
     assert userchain.is_called(legacy.read(listing, "FORWARD")) is is_called
     dormant = list(closingports.list_dormant_rules([], {"iptables-legacy": listing}))
     assert dormant == ([] if is_called else [(RULE, f"iptables-legacy -D {RULE}")])
+
+
+@pytest.mark.parametrize(("name", "comes_before"), [("DOCKER-USER", False), ("reject-all", True)])
+def test_our_chain_never_precedes_an_allowlist_in_docker_user(name, comes_before):
+    listing = f"-P FORWARD DROP\n-A FORWARD -j {name}\n-A {name} -s 10.0.0.0/8 -j RETURN\n-A {name} -j DROP"
+    refusing = foreign._refusing_chains({name: legacy.read(listing, name)})
+    absent = foreignrules.Chain(False, ())
+    step = foreignrules.decide(FORWARD, legacy.read(listing, "FORWARD"), refusing, "SHOAL-1", absent, ["accept"])
+    assert (step.before is not None) is comes_before
 
 
 def test_the_jump_is_added_only_where_the_chain_exists_and_keeps_the_policy():

@@ -165,7 +165,9 @@ async def remove_own_chains(table: str) -> frozenset[str]:
 
 
 def _refusing_chains(others: Mapping[str, Chain]) -> list[str]:
-    return [name for name, chain in others.items() if chain.refuses_all() and not name.startswith(foreignrules.OWN)]
+    """Our chain goes before these. `DOCKER-USER` is none of them, because its refusals are meant for containers."""
+    theirs = (name for name in others if name != userchain.NAME and not name.startswith(foreignrules.OWN))
+    return [name for name in theirs if others[name].refuses_all()]
 
 
 def _legacy_chains() -> list[ForeignChain]:
