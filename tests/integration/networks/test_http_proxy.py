@@ -282,7 +282,9 @@ def test_a_taken_port_is_reported_and_retried(run: Run) -> None:
         with socket.create_server(("0.0.0.0", 8443)):
             assert "cannot listen on port 8443: address already in use" in await node.apply(shop, https_port=8443)
             assert await node.task_of("https://shop.test/") == 2
+            assert node.proxy.listening_ports == {80, 443}  # the host's firewall is opened for these
         await eventually(lambda: not node.proxy.usage().error)
+        assert node.proxy.listening_ports == {80, 8443}
         assert await node.task_of("https://shop.test:8443/") == 2
         socket.create_server(("0.0.0.0", 443)).close()
 
@@ -298,6 +300,7 @@ def test_a_node_without_its_keys_leaves_the_https_port_closed(run: Run, caplog: 
         with pytest.raises(ConnectionRefusedError):
             await asyncio.open_connection("127.0.0.1", 443)
         assert (await node.task_of("http://plain.test/"), await node.status(health)) == (3, 503)
+        assert node.proxy.listening_ports == {80}
         assert not await node.apply(shop)
         assert (await node.task_of("https://shop.test/"), await node.status(health)) == (2, 200)
         assert "replacing the HTTP proxy" not in caplog.text

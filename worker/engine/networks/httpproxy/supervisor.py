@@ -118,6 +118,11 @@ class HttpProxy:
     def _is_departing(self) -> bool:
         return time.monotonic() < self._departing_until_s
 
+    @property
+    def listening_ports(self) -> set[int]:
+        """The TCP ports that the proxy holds, on every address of the host."""
+        return {port for _, port in self._sockets}
+
     def usage(self) -> ProxyUsage | None:
         """None on a node that should run no proxy."""
         if self._assignment is None:
@@ -487,13 +492,14 @@ class HttpProxy:
                     self._sockets[family, port] = socket.create_server((address, port), family=family, backlog=BACKLOG)
                 except OSError as error:
                     if error.errno != errno.EAFNOSUPPORT:
+                        self._close_sockets(keep=self.listening_ports - {port})  # also that of the other family
                         raise Internal(
                             f"cannot listen on port {port}: {os.strerror(error.errno or 0).lower()}. Stop the program "
                             "that uses it, or choose another port with shoal http set"
                         ) from None
         return [sock.fileno() for (_, number), sock in self._sockets.items() if number == port]
 
-    def _close_sockets(self, *, keep: Sequence[int]) -> None:
+    def _close_sockets(self, *, keep: Collection[int]) -> None:
         for key in [key for key in self._sockets if key[1] not in keep]:
             self._sockets.pop(key).close()
 

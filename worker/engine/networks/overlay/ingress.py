@@ -103,8 +103,6 @@ class Ingress:
         )
         self._assignment: Assignment | None = None
         """What the HTTP proxy has last applied."""
-        self._http_ports: set[int] = set()
-        """Those of its ports that the HTTP proxy has got."""
         self._held: set[tuple[str, str, int]] = set()
         """(protocol, address, port)"""
         self._addresses = HostAddresses()
@@ -145,7 +143,7 @@ class Ingress:
         listeners = ingress.http_listeners if ingress and plan.routed else None
         if listeners is None:
             self._assignment = None
-            await self._set_http_ports(set())
+            await self._gate.set_proxy_ports(())
             await self._http_proxy.apply(None)
         if ingress is None or not (plan.published or listeners or self._has_routed_tasks(ingress)):
             await self._tear_down()
@@ -187,15 +185,8 @@ class Ingress:
             self._assignment = None
             await self._http_proxy.apply(assignment)
             self._assignment = assignment
-        ports = {assignment.listeners.http_port, assignment.listeners.https_port}
-        if ports != self._http_ports:
-            # After an error, another program may have these ports, and the firewall must keep protecting it.
-            usage = self._http_proxy.usage()
-            await self._set_http_ports(ports if usage is not None and not usage.error else set())
-
-    async def _set_http_ports(self, ports: set[int]) -> None:
-        await self._gate.set_proxy_ports(ports)
-        self._http_ports = ports
+        # Another program may have a port that the proxy does not hold, and the firewall must keep protecting it.
+        await self._gate.set_proxy_ports(self._http_proxy.listening_ports)
 
     async def _look_at_addresses(self) -> None:
         """Not at each change: hosts rarely get or lose an address."""
