@@ -77,10 +77,10 @@ def main(words: Sequence[str]) -> int:
     if options.record and not CpuClock().is_counting:
         raise UsageError("--record needs root, and a kernel with performance counters (perf_event_open)")
     report.print_plan(jobs, with_jobs=False)
-    with _running(suite, changes, options) as run:
+    with _running(suite, changes, options, began_s) as run:
         run.run_all(jobs)
         if further and not run.has_stopped:
-            run.run_while_time_lasts(further, began_s)
+            run.run_while_time_lasts(further)
     return _conclude(suite, run, options)
 
 
@@ -106,14 +106,14 @@ def _conclude(suite: Suite, run: Run, options: argparse.Namespace) -> int:
 
 
 @contextlib.contextmanager
-def _running(suite: Suite, changes: Changes, options: argparse.Namespace) -> Iterator[Run]:
+def _running(suite: Suite, changes: Changes, options: argparse.Namespace, began_s: float) -> Iterator[Run]:
     with contextlib.ExitStack() as stack:
         # A short path, because that of a socket has at most 108 bytes.
         temporary = tempfile.TemporaryDirectory(prefix="s", dir="/tmp", ignore_cleanup_errors=True)
         directory = Path(stack.enter_context(temporary))
         directory.chmod(0o711)
         print(f"the output of running jobs is in {directory}/*/output")
-        run = Run(directory, options)
+        run = Run(directory, options, began_s)
         if options.coverage:
             stack.enter_context(_coverage(directory / "coverage"))
         if options.record:

@@ -7,10 +7,13 @@ from pathlib import Path, PurePosixPath
 
 import grimp
 
+from cli.commands import COMMANDS
 from tests.runner.catalog import ROOT
 
 BASES = ("origin/main", "main", "HEAD")
 """The change is what the working tree has beyond its common ancestor with the first of these that exists."""
+SOURCE_READERS = ("tests/unit/manual/", "tests/unit/release/test_stability.py", "tests/unit/release/test_wire_names.py")
+"""These tests read the whole source, so any change can affect them."""
 
 
 def list_changed_files(root: Path = ROOT) -> list[str]:
@@ -29,6 +32,9 @@ def find_affected_files(changed: Iterable[str], root: Path = ROOT) -> set[str]:
     """The modules that import a changed one, also through others, as paths. `root` must be on the import path."""
     packages = [path.parent.name for path in root.glob("*/__init__.py")]
     graph = grimp.build_graph(*packages, exclude_type_checking_imports=True, cache_dir=None)
+    if "cli.commands" in graph.modules:  # it loads each command by its name
+        for command in COMMANDS.values():
+            graph.add_import(importer="cli.commands", imported=f"cli.{command.entry_point.partition(':')[0]}")
     files = {module: _path_of(module, root) for module in graph.modules}
     affected: set[str] = set()
     for module in _find_changed_modules(changed, files, root):
@@ -37,7 +43,7 @@ def find_affected_files(changed: Iterable[str], root: Path = ROOT) -> set[str]:
     # A test uses the fixtures of its directories without an import. The top one imports most of the product on demand.
     for module in [module for module in affected if module.endswith(".conftest") and module != "tests.conftest"]:
         affected |= graph.find_descendants(module.removesuffix(".conftest"))
-    return {files[module] for module in affected}
+    return {file for module, file in files.items() if module in affected or file.startswith(SOURCE_READERS)}
 
 
 def _find_changed_modules(changed: Iterable[str], files: dict[str, str], root: Path) -> Iterator[str]:

@@ -34,11 +34,11 @@ class Deadlines(NamedTuple):
 
 def run(jobs: Iterable[Job], directory: Path, arguments: Sequence[str], deadlines: Deadlines) -> Generator[Result]:
     """Yields each result at its job's end. Closing the generator ends the jobs that still run."""
-    waiting, running = order_jobs(jobs), list[Process]()
+    waiting, running, second_tries = order_jobs(jobs), list[Process](), set[Job]()
     try:
         while (waiting or running) and time.monotonic() < deadlines.interruption_s:
             if time.monotonic() > deadlines.last_start_s:
-                waiting.clear()
+                waiting = [job for job in waiting if job in second_tries]
             while waiting and may_start(waiting[0], [process.job for process in running], cores()):
                 running.append(Process(waiting.pop(0), directory / str(next(_numbers)), arguments))
             time.sleep(0.05)
@@ -49,7 +49,12 @@ def run(jobs: Iterable[Job], directory: Path, arguments: Sequence[str], deadline
                 if gets_second_try(result):
                     # The whole job, because the test may need what earlier ones have left.
                     waiting.append(replace(result.job, phase=Phase.ALONE))
+                    second_tries.add(waiting[-1])
                 yield result
+        for process in running:
+            process.interrupt()
+        for process in running:
+            yield process.interrupted_result()
     finally:
         with ExitStack() as stack:
             for process in running:

@@ -15,7 +15,7 @@ DEFAULT_S = 14 * 60
 CI_S = 40 * 60
 """From the start of the installation. CI plans its further jobs to end by then, and starts none later."""
 CI_LIMIT_S = 48 * 60
-"""CI interrupts the further jobs that still run. Removing their labs takes up to a minute."""
+"""CI interrupts the jobs that still run. Removing their labs takes up to a minute."""
 
 
 class Plan(NamedTuple):

@@ -35,6 +35,8 @@ class Result:
     costs: dict[str, Cost] = field(default_factory=dict)
     """Both by test."""
     is_complete: bool = True
+    was_interrupted: bool = False
+    """By the run's time limit."""
 
     def tests(self, *outcomes: str) -> list[str]:
         return [test for test, outcome in self.outcomes.items() if outcome in outcomes]
@@ -42,6 +44,8 @@ class Result:
     @property
     def passed(self) -> bool:
         """Arguments such as `-k` may leave a job without tests."""
+        if self.was_interrupted:
+            return False
         if self.job.command:
             return self.status == 0
         return self.is_complete and self.status in (0, _NO_TESTS)
@@ -91,6 +95,15 @@ class Process:
         """pytest then ends its fixtures."""
         self._signal(signal.SIGINT)
 
+    def interrupted_result(self) -> Result:
+        """After `interrupt`. It has the tests that had ended by then."""
+        self._end()
+        result = self.result()
+        result.was_interrupted = True
+        if self.job.command:
+            result.outcomes.clear()
+        return result
+
     def result(self) -> Result:
         """Once it has ended."""
         cost = Cost(self._clock.seconds(), time.monotonic() - self._started_s)
@@ -100,12 +113,15 @@ class Process:
 
     def close(self) -> None:
         """After the end or an interruption. It can be repeated."""
+        self._end()
+        self._clock.close()
+        self._clean_up()
+
+    def _end(self) -> None:
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._process.wait(_INTERRUPT_S)
         self._signal(signal.SIGKILL)
         self._process.wait()
-        self._clock.close()
-        self._clean_up()
 
     def _signal(self, number: int) -> None:
         with contextlib.suppress(ProcessLookupError):

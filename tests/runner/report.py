@@ -27,6 +27,7 @@ def print_plan(jobs: Sequence[Job], *, with_jobs: bool) -> None:
 def print_result(result: Result, *, verbose: bool) -> None:
     """Output appears at a job's end, so that jobs do not mix theirs."""
     word = "ok" if result.passed else "late" if gets_second_try(result) else "FAILED"
+    word = "CUT" if result.was_interrupted else word
     print(f"{word:<6} {result.cost.seconds:4.0f} s  {_title(result.job)}")
     # The site test prints its outages, and comparisons name the known differences that have gone.
     if verbose or not result.passed or result.job.stage in ("site", "differential"):

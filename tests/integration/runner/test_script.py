@@ -120,9 +120,10 @@ def test_ci_runs_the_default_tests_the_share_of_the_commit_and_the_timed_tests(c
 def test_ci_without_time_runs_the_default_tests_and_lists_the_others(checkout):
     checkout.add("unit/test_unit.py", noting("unit"), "@pytest.mark.timed", noting("timed"))
     checkout.commit("2026-12-29T12:00:00Z")
-    output = checkout.run("--ci", f"--spent={plan.CI_LIMIT_S}", *WITHOUT_COMMANDS)
+    output = checkout.run("--ci", f"--spent={plan.CI_S}", *WITHOUT_COMMANDS)
     assert checkout.notes() == ["unit"]
     assert "left out: tests/unit/test_unit.py (timed)\nno time for 1 jobs" in output
+    assert "FAILED" in checkout.run("--ci", f"--spent={plan.CI_LIMIT_S}", *WITHOUT_COMMANDS, status=1)
 
 
 def test_ci_runs_the_tests_of_a_changed_package_until_they_are_marked_as_passed(checkout):

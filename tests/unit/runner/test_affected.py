@@ -48,6 +48,12 @@ def test_a_change_selects_the_tests_that_reach_it(tmp_path, monkeypatch, changed
     assert {file.partition("/test_")[2].removesuffix(".py") for file in files if "/test_" in file} == tests
 
 
+def test_a_command_affects_the_tests_that_load_it_by_name_and_those_that_read_the_source():
+    files = affected.find_affected_files(["cli/swarm/volume.py"])
+    assert {"tests/unit/cli/test_help.py", "tests/unit/release/test_wire_names.py"} <= files
+    assert "tests/unit/raft/test_paper.py" not in files
+
+
 def test_the_change_is_what_a_branch_and_the_working_tree_add_to_main(tmp_path):
     def git(*words):
         identity = ("-c", "user.name=test", "-c", "user.email=test@example.test")
