@@ -16,7 +16,7 @@ from api.types.readiness import USER_AGENT
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from tests.support.labelledroutes import labelled
 from tests.support.proxynode import CA, PORT, runner, service
-from tests.support.waiting import eventually
+from tests.support.waiting import DEADLINE_S, eventually
 from worker.engine.networks.httpproxy import holds, waiting
 from worker.engine.networks.httpproxy.process import HaproxyProcess
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
@@ -71,7 +71,7 @@ async def await_streams(node, count, backend=waiting.BACKEND):
     process = HaproxyProcess.find(node.directory)
     await process.connect(lambda: None)
     try:
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(DEADLINE_S):
             while (await process.api.request("show sess")).count(f" be={backend}") != count:
                 await asyncio.sleep(0.02)
     finally:
@@ -94,6 +94,26 @@ async def send(node, *requests):
     await await_sleeping(node, len(requests))
     assert not statuses.done()
     return statuses
+
+
+def test_a_request_that_waits_shows_its_session_cookie_to_the_auth_service_once(run):
+    sessions = []
+
+    async def authenticate(request):
+        sessions.append(request.cookies["session"])
+        return web.Response(status=401 if sessions[-1] == "expired" else 200)
+
+    async def test(node):
+        options, auth = {"forward-auth": "service:auth/"}, await labelled({}, 5, name="auth")
+        async with node.serving(5, authenticate):
+            await serve(node, options, 2, others=[auth])
+            await serve(node, options, others=[auth])
+            statuses = await send(node, *((URL, "-b", f"session={name}", *POST) for name in ("valid", "expired")))
+            await serve(node, options, 3, others=[auth])
+            assert await statuses == [200, 401]
+        assert sorted(sessions) == ["expired", "valid"]
+
+    run(test)
 
 
 def test_requests_wait_for_the_next_task_and_arrive_once(run):
@@ -320,7 +340,7 @@ def test_a_client_that_closes_its_half_gets_the_response_of_a_serving_task(run):
                 writer.write(f"{method} / HTTP/1.1\r\nHost: shop.test\r\nContent-Length: 0\r\n\r\n".encode())
                 if is_early:
                     writer.write_eof()
-                assert await asyncio.wait_for(arrivals.get(), 10) == method
+                assert await asyncio.wait_for(arrivals.get(), DEADLINE_S) == method
                 writer.write_eof()
                 assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
                 writer.close()

@@ -10,7 +10,8 @@ FILE: Final = "forwardauth.lua"
 SOCKET: Final = "auth.sock"
 COOKIES_MAX: Final = 8
 """Of a 2xx response, which may refresh the session. The action puts them into `txn.auth_cookie1` and so on."""
-GLOBAL: Final = f"  lua-load-per-thread {FILE}"
+GLOBAL: Final = f"  lua-load {FILE}"
+"""Not per thread: in HAProxy 2.6, a request cannot run actions of both kinds of Lua state (`waiting.py`)."""
 
 FRONTEND: Final = """
 frontend auth

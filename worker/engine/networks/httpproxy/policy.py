@@ -79,7 +79,8 @@ class Rules(NamedTuple):
     """The content of `page_file`."""
     forward_auth: bool = False
     checks: str = ""
-    """The start of `text`, which may refuse a request, and leaves its path and the response's body alone."""
+    """The part of `text` that may refuse a request, and can be applied twice. That excludes forward authentication,
+    whose service may accept a session cookie only once."""
     strips_prefix: bool = False
 
 
@@ -95,7 +96,7 @@ def render_rules(subject: Subject) -> Rules:
         page = DEFAULT_PAGE
     name = f"users-{hashlib.sha256(subject.users.encode()).hexdigest()[:16]}"
     try:
-        checks = [
+        local_checks = [
             *_allowlist_lines(policy.allow),
             *_protected_path_rules(subject.protected),
             *_limit_rate(policy),
@@ -103,18 +104,17 @@ def render_rules(subject: Subject) -> Rules:
             *_maintenance_rules(policy, page),
             *_preflight_rules(policy),
             *_basic_auth(policy, name if subject.users else ""),
-            *_forward_auth(policy),
-            *_limit_body(policy.body_limit),
-            "http-request unset-var(txn.reason)",
-            *_header_rules(policy),
         ]
+        last_checks = [*_limit_body(policy.body_limit), "http-request unset-var(txn.reason)", *_header_rules(policy)]
         strip_rules = list(_strip_rules(policy, subject.paths))
         return Rules(
-            text=_indent([*checks, *strip_rules, *_compression_rules(policy)]),
+            text=_indent(
+                [*local_checks, *_forward_auth(policy), *last_checks, *strip_rules, *_compression_rules(policy)]
+            ),
             userlist=_render_userlist(name, subject.users),
             page=page,
             forward_auth=policy.forward_auth is not None,
-            checks=_indent(checks),
+            checks=_indent([*local_checks, *last_checks]),
             strips_prefix=bool(strip_rules),
         )
     except ValueError:
