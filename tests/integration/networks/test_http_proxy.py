@@ -607,13 +607,20 @@ def test_tasks_that_refuse_connections_are_reported(run: Run) -> None:
     run(test)
 
 
-def test_an_old_haproxy_is_reported_by_its_version(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "haproxy").write_text("#!/bin/sh\necho HAProxy version 2.4.24-0ubuntu0.22.04.2 2023/10/31\n")
+@pytest.mark.parametrize(
+    ("output", "message"),
+    [
+        ("HAProxy version 2.4.24-0ubuntu0.22.04.2 2023/10/31", "is HAProxy 2.4, and Shoal needs 2.6 or later"),
+        ("HAProxy version 3.0.11 Feature list : +LINUX_SPLICE -LUA +OPENSSL", "was built without Lua"),
+    ],
+)
+def test_an_unsuitable_haproxy_is_reported(run: Run, tmp_path: Path, monkeypatch, output, message) -> None:
+    (tmp_path / "haproxy").write_text(f"#!/bin/sh\necho {output}\n")
     (tmp_path / "haproxy").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
 
     async def test(node: Node) -> None:
-        assert "is HAProxy 2.4, and Shoal needs 2.6 or later" in await node.apply(service("shop", "shop.test", 2))
+        assert message in await node.apply(service("shop", "shop.test", 2))
 
     run(test)
 

@@ -77,13 +77,15 @@ def launch(program: str, directory: Path, files: Mapping[str, bytes], fds: Seque
 
 
 def _check_version(program: str) -> None:
-    """An older version would only report an unknown keyword."""
+    """An older version, or one without Lua, would only report an unknown keyword."""
     with contextlib.suppress(subprocess.TimeoutExpired):
-        done = subprocess.run([program, "-v"], capture_output=True, env={"PATH": os.defpath}, timeout=START_S)
+        done = subprocess.run([program, "-vv"], capture_output=True, env={"PATH": os.defpath}, timeout=START_S)
         match = re.search(rb"version (\d+)\.(\d+)", done.stdout)
         if match and (version := (int(match[1]), int(match[2]))) < config.OLDEST_VERSION:
             has, needs = (".".join(map(str, numbers)) for numbers in (version, config.OLDEST_VERSION))
             raise Internal(f"{program} is HAProxy {has}, and Shoal needs {needs} or later. Upgrade it on this node")
+        if b"-LUA" in done.stdout.split():  # in the list of features
+            raise Internal(f"{program} was built without Lua. Install the distribution's HAProxy on this node")
 
 
 def _connected_clients() -> set[str]:
