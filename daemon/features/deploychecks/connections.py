@@ -1,30 +1,24 @@
 """The connections with which a deployment tries an address. The caller chooses the peer; no name is resolved."""
 
 import asyncio
-import socket
 import ssl
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_interface
 from typing import Final
 from urllib.parse import urlsplit
 
 from api.types.readiness import USER_AGENT
 from base.http import heads, pages
 from base.http.heads import ResponseHead
+from worker.engine.networks.kernel.hostaddresses import host_addresses
 
 SLOW_RESPONSE_S: Final = 20.0
 CONNECT_S: Final = 1.5
 
 
 def is_own(address: str) -> bool:
-    """Whether this host has the address. Sends nothing."""
-    if ip_address(address).is_loopback:
-        return True
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
-            probe.bind((address, 0))
-    except OSError:
-        return False
-    return True
+    """Whether this host has the address. A test with `bind` would accept every address under `ip_nonlocal_bind`."""
+    wanted = ip_address(address)
+    return wanted.is_loopback or any(ip_interface(entry.address).ip == wanted for entry in host_addresses(owner=""))
 
 
 async def accepts_connections(address: str, port: int) -> bool:
