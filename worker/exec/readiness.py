@@ -8,12 +8,13 @@ the task's predecessor serves are awaited too.
 """
 
 from collections.abc import Sequence
+from ipaddress import ip_address
 from typing import Final
 
 from msgspec.structs import replace
 
 from api.rules.labels import httplabels
-from api.types.labels import DEPLOYED_BY, PORT_CHECK
+from api.types.labels import PORT_CHECK
 from api.types.objects import Task, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from base import hostport
@@ -52,9 +53,12 @@ def status_while_closed(
     if not task.requires_ports and closed.port not in task.awaited_ports:
         # Its other routes and ports have served without this one, and must do so again after a restart.
         return None if waited_ns >= LIMIT_NS else status
-    # Nothing serves while a task that stops first opens its ports one after another, so any port ends its start.
-    is_alone = task.stop_first and DEPLOYED_BY in task.labels
-    has_started = healthy or any(is_alone or listener.port == closed.port for listener in closed.listeners)
+    # Nothing serves after the old task has stopped, so any port that visitors could reach ends the start.
+    is_alone = task.stop_first and task.replaces_running
+    has_started = healthy or any(
+        listener.port == closed.port or (is_alone and not ip_address(listener.address).is_loopback)
+        for listener in closed.listeners
+    )
     return status_while_refusing(task, status, text, now_ns, has_started=has_started)
 
 

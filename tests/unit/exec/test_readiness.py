@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from api.rules.wording.descriptions import hide_quotation
 from api.rules.wording.hints import hint_for_task
-from api.types.labels import DEPLOYED_BY
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec
@@ -58,11 +57,13 @@ def test_a_slow_start_is_no_failure(closed):
 
 
 def test_a_task_that_stops_first_fails_on_other_ports_unless_it_changes_its_data():
-    task, other = replace(NEW_VERSION, stop_first=True, labels=ROUTE | {DEPLOYED_BY: "shoal"}), listening("0.0.0.0:80")
+    task, other = replace(NEW_VERSION, stop_first=True, replaces_running=True), listening("0.0.0.0:80")
     waiting = status_after(25, task, other)
     assert waiting.port_check is PortCheck.CLOSED
     assert status_after(40, task, other).port_check is PortCheck.FAILED
     assert status_after(1000, task, listening()).port_check is PortCheck.CLOSED
+    assert status_after(1000, task, listening("127.0.0.1:6379")).port_check is PortCheck.CLOSED
+    assert status_after(1000, replace(task, replaces_running=False), other).port_check is PortCheck.CLOSED
     migrating = Observation(Phase.RUNNING, "c1", closed=(other,), changes_data=True)
     assert next_step(task, waiting, migrating, 100 * NS).action is Action.PAUSE
 
