@@ -130,6 +130,7 @@ FILES_AND_MESSAGES = {
     "volume pass manifest": volumepeers.Manifest,
     "volume pass request": volumepeers.PassRequest,
     "volume pass result": volumepeers.PassResult,
+    "volume pass rsync request": volumepeers.RsyncRequest,
     "volume query": volumepeers.Query,
     "volume query result": volumepeers.QueryResult,
 }

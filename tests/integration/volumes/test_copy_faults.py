@@ -86,6 +86,7 @@ async def test_wrong_bytes_are_repaired_and_reported_or_stop_the_pass(node, monk
     assert (replica.directory / "data/file").read_text() == "right"
     assert "'data/file'" in replica.repaired
     faults += [True, True]
+    (source / "file").write_text("newer")  # rsync does not run for an unchanged volume
     with pytest.raises(Internal, match=r"'data/file' on node .* differs from its source"):
         await replica.run_pass(Mode.FINAL)
 
