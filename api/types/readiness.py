@@ -58,6 +58,8 @@ class ListenWait(Record, frozen=True, kw_only=True):
 
     ports: list[int] = []
     """Targets of its published ports. If there is none, any port is enough."""
+    is_limited: bool = False
+    """The task gets traffic after a while even if it does not listen."""
 
 
 class PageRequest(Record, frozen=True, kw_only=True):

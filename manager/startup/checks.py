@@ -10,6 +10,7 @@ from api.types.readiness import StartChecks
 from api.types.swarm import ServiceSpec
 from manager.spec import updatestatus
 from manager.startup import versions
+from manager.startup.listening import is_held_until_listening
 from manager.store.view import View
 
 
@@ -29,10 +30,10 @@ def choose_start_checks(view: View, service: Service, task: Task) -> StartChecks
 
 def awaits_first_port(service: Service, task: Task) -> bool:
     """Whether the task is starting without a port, and may be stopped when that takes too long: it has no data."""
-    # It has passed its health check, or has none. The limit only stands in for checks that do not count yet.
-    if task.status.port_check:
-        return False
-    is_silent = task.wanted and task.status.state is TaskState.STARTING and task.status.listens is False
+    if task.status.port_check:  # it has passed its health check, or has none
+        is_silent = is_held_until_listening(task)
+    else:
+        is_silent = task.wanted and task.status.state is TaskState.STARTING and task.status.listens is False
     return is_silent and versions.is_from_compose(service) and not has_writable_data(task.spec.container_spec.mounts)
 
 

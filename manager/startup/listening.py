@@ -11,8 +11,9 @@ from api.types.labels import PORT_CHECK, STACK_LABEL
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import ListenWait
 from api.types.stacks import StackLock
+from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal
-from manager.startup import versions
+from manager.startup import exemptions, versions
 from manager.startup.serving import is_serving
 from manager.store.view import View
 
@@ -34,7 +35,9 @@ def choose_listen_wait(view: View, service: Service, task: Task, now: int) -> Li
     if not examples or not all(other.status.listens for other in examples):
         return None
     ports = task.tcp_targets.intersection(*(other.status.open_ports for other in examples))
-    return ListenWait(ports=sorted(ports))
+    # The version to which a service returns may never have had the port, and a rollback must end.
+    is_limited = updatestatus.has_turned_back(service, 0) or exemptions.is_exempt(service)
+    return ListenWait(ports=sorted(ports), is_limited=is_limited)
 
 
 def is_held_until_listening(task: Task) -> bool:

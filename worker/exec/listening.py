@@ -1,24 +1,29 @@
 """Keeps a task from running until it listens as the serving tasks of its service do (`Task.listen_wait`). Pure.
 
 The node reads the task's sockets and does not connect, because a database logs or counts such a connection as an
-attack. A task that does not listen never replaces one that does, so the wait has no limit of its own.
+attack. A task that does not listen never replaces one that does, so only the wait of a rollback has a limit.
 """
 
 from collections.abc import Iterable, Sequence
-from ipaddress import IPv6Address, ip_address
+from ipaddress import ip_address
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.types.objects import Task, TaskStatus
-from api.types.readiness import Listener
+from api.types.readiness import Listener, PortCheck
+from base.clock import NS
 from worker.exec import readiness
 
+LIMIT_S: Final = 60
+"""For `ListenWait.is_limited`."""
 PORTS_MAX: Final = 20
 """A status goes into the Raft log, and a service may publish thousands of ports."""
 
 
 def list_open_ports(task: Task, listeners: Iterable[Listener]) -> tuple[int, ...]:
     """Returns `TaskStatus.open_ports`. A socket on loopback gets no connection from a published port."""
-    reachable = {listener.port for listener in listeners if not _is_loopback(listener.address)}
+    reachable = {listener.port for listener in listeners if not ip_address(listener.address).is_loopback}
     return tuple(port for port in _list_watched_ports(task) if port in reachable)
 
 
@@ -46,16 +51,12 @@ def status_while_waiting(
         text = "the program listens on no port yet"
     if not status.port_check and now_ns - status.timestamp < readiness.QUIET_NS:
         return status
-    return readiness.status_while_refusing(task, status, text, now_ns, has_started=bool(local))
+    if not task.listen_wait.is_limited:
+        return readiness.status_while_refusing(task, status, text, now_ns, has_started=bool(local))
+    if now_ns - status.timestamp >= LIMIT_S * NS:
+        return None
+    return replace(status, err=f"{text}. It gets traffic anyway after {LIMIT_S} s", port_check=PortCheck.CLOSED)
 
 
 def _list_watched_ports(task: Task) -> list[int]:
     return sorted(task.tcp_targets)[:PORTS_MAX]
-
-
-def _is_loopback(text: str) -> bool:
-    address = ip_address(text)
-    # Java listens on 127.0.0.1 with an IPv6 socket.
-    if isinstance(address, IPv6Address) and address.ipv4_mapped is not None:
-        return address.ipv4_mapped.is_loopback
-    return address.is_loopback

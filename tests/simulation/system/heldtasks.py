@@ -142,6 +142,26 @@ async def a_backend_that_does_not_listen_never_replaces_one_that_does(user):
 
 
 @case
+async def a_rollback_reaches_a_version_that_never_had_a_port(user):
+    world, api = user.world, replace(API, has_check=False, check_interval="", order="start-first")
+    await start_with(user, replace(api, starts=behaviors.NEVER))
+    await deploy(user, replace(api, setting=2))
+    command = await world.shoal("rollback", STACK)
+    assert command.status == 0, command.output
+    assert [found.env["SETTING"] for found in world.containers(api.full_name)] == [str(api.setting)]
+
+
+@case
+async def a_detached_update_that_does_not_listen_is_rolled_back(user):
+    world, api = user.world, replace(API, has_check=False, check_interval="", order="start-first")
+    await start_with(user, api)
+    old = world.containers(api.full_name)
+    await deploy(user, replace(api, setting=2, starts=behaviors.NEVER), options=["--detach"])
+    await world.sleep(900)
+    assert world.containers(api.full_name) == old
+
+
+@case
 async def a_backend_and_a_published_port_get_no_traffic_while_they_give_a_new_5xx(user):
     world, web = user.world, replace(WEB, host="", port=8080, calls="api")
     await start_with(user, web, API)
