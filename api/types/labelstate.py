@@ -99,6 +99,8 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     """The last `SiteBackup.requested_at` that the slot has answered."""
     served_stop: int = 0
     """The last `Service.stopped_at` that has made a backup due."""
+    owes_snapshot: bool = False
+    """A request or a stop has made a backup due, or the last one has failed, and no snapshot has followed."""
     left_out: list[str] = []
     """As in the last `VolumeReport`."""
     copied_at: int = 0

@@ -1,10 +1,24 @@
 """One member of a replicated service is backed up. Its slot is the only one with a `BackupStatus`. Pure."""
 
 from collections.abc import Collection
+from typing import Final
 
 from msgspec.structs import replace
 
-from api.types.objects import Service
+from api.types.objects import Node, Service
+from manager.replication import members
+from manager.store.view import View
+
+NO_MEMBER: Final = "no member serves, so none is known to have the present data"
+
+
+def find_current_members(view: View, service: Service) -> Collection[int]:
+    """The slots that are known to have the present data: those that serve, or that have served until the stop."""
+    tasks = view.tasks_of_service(service.id)
+    if not service.stopped_at:
+        return members.find_serving(tasks, view.by_id(Node))
+    newest = {task.slot: task for task in sorted(tasks, key=lambda task: task.meta.created_at)}
+    return [slot for slot, task in newest.items() if task.was_stopped and task.status.ran_at and not task.unreachable]
 
 
 def find_holder(service: Service) -> int | None:

@@ -27,7 +27,7 @@ from manager.labels import backuppolicy
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import is_replicated
 from manager.replication import backups as member_backups
-from manager.replication import members
+from manager.replication.backups import NO_MEMBER, find_current_members
 from manager.store.view import View
 from manager.volumes import defaultbackups, repositorychecks, siterequests
 from manager.volumes.targets import is_ready
@@ -36,7 +36,6 @@ RETRY_NS: Final = 10 * 60 * NS
 """After a failure, unless the schedule is due sooner."""
 UNCHECKED: Final = "the last check of the repository failed, so no snapshot is removed until one succeeds"
 REPLACED: Final = "another swarm has taken the site over"
-NO_MEMBER: Final = "no member serves, so none is known to have the present data"
 TASK_WAIT_NS: Final = 2 * 60 * NS
 """How long a backup with a command waits for a task that is restarting."""
 
@@ -131,7 +130,7 @@ def plan_backups(
     site_of_requests = None if defaultbackups.is_suspended(view, service) else site
     serving = None
     if policy is not None and is_replicated(service.spec.labels):
-        serving = _find_current_members(view, service)
+        serving = find_current_members(view, service)
         service = _with_one_member(service, serving, policy, site_of_requests, now)
     slots, wakes = dict(service.slots), []
     for number, slot in service.slots.items():
@@ -185,21 +184,15 @@ def _after_stop(view: View, stopped: Collection[Service], status: BackupStatus) 
         status = replace(status, served_stop=stopped_at)
         if status.checking or status.copied_at or (status.started_at and not status.run_id):
             return status
-        return replace(status, run_id="", waiting="", started_at=max(status.taken_at, status.since))
+        if stopped_at:  # another user stays stopped, so the run begins again
+            return replace(status, run_id="", waiting="", started_at=0)
+        status = replace(status, run_id="", waiting="", owes_snapshot=bool(status.error))
+        return replace(status, started_at=max(status.taken_at, status.since))
     if stopped_at == status.served_stop or status.run_id:
         return status
     if any(may_run(task) and not task.unreachable for user in stopped for task in view.tasks_of_service(user.id)):
         return status
-    return replace(status, served_stop=stopped_at, started_at=0)
-
-
-def _find_current_members(view: View, service: Service) -> Collection[int]:
-    """The slots that are known to have the present data: those that serve, or that have served until the stop."""
-    tasks = view.tasks_of_service(service.id)
-    if not service.stopped_at:
-        return members.find_serving(tasks, view.by_id(Node))
-    newest = {task.slot: task for task in sorted(tasks, key=lambda task: task.meta.created_at)}
-    return [slot for slot, task in newest.items() if task.was_stopped and task.status.ran_at and not task.unreachable]
+    return replace(status, served_stop=stopped_at, started_at=0, owes_snapshot=True)
 
 
 def _with_one_member(
@@ -219,7 +212,7 @@ def _with_one_member(
     slot = service.slots[holder]
     assert slot.backup is not None
     is_due = bool(slot.backup.error) or policy.schedule.next(slot.backup.started_at) <= now
-    is_due = is_due or siterequests.is_requested(service, slot, site)
+    is_due = is_due or siterequests.is_requested(service, slot, site) or service.stopped_at > slot.backup.served_stop
     if member in (None, holder) or not (is_due or slot.removed_at or not slot.home):
         return member_backups.hand_over(service, holder)
     assert member is not None
@@ -234,7 +227,7 @@ def choose_requested_member(view: View, service: Service, slot: int) -> tuple[Se
     Conflict."""
     if any(other.backup is not None and other.backup.run_id for other in service.slots.values()):
         raise Conflict(f"a backup of {service.spec.name} is under way; see shoal volume ls")
-    serving = _find_current_members(view, service)
+    serving = find_current_members(view, service)
     member = slot or member_backups.choose_member(service, serving)
     if member is None:
         raise Conflict(f"cannot back up {service.spec.name}: {NO_MEMBER}. To choose one yourself, pass --slot")
@@ -320,7 +313,9 @@ def _record_end(status: BackupStatus, error: str, now: int) -> BackupStatus:
         shares = status.checked_shares + (not error)
         after = replace(after, checked_at=now, checked_shares=shares, damaged=status.damaged and bool(error))
         return replace(after, check_error=error)
-    return replace(after, error=error, failed_at=now if error else 0, has_copied=bool(status.total_bytes))
+    attempts = status.attempts % defaultbackups.ATTEMPTS_MAX + 1 if error and status.total_bytes else 0
+    after = replace(after, has_copied=bool(status.total_bytes), attempts=attempts, owes_snapshot=bool(error))
+    return replace(after, error=error, failed_at=now if error else 0)
 
 
 def _why_blocked(view: View, service: Service, status: BackupStatus) -> str:
@@ -457,7 +452,7 @@ def apply_report(service: Service, node_id: str, report: VolumeReport, now: int)
         if report.snapshot:  # also with an error, if only the removal of old snapshots failed
             status = replace(status, snapshot=report.snapshot, taken_at=report.taken_at, freeze_ns=report.freeze_ns)
             notice = "; ".join(filter(None, (report.notice, UNCHECKED if status.check_error else "")))
-            status = replace(status, repository_id=report.repository_id, notice=notice)
+            status = replace(status, repository_id=report.repository_id, notice=notice, owes_snapshot=False)
             names = [*labels.volume_names(service, number), *backuppolicy.bind_sources(service, number)]
             # A task of an earlier spec may still have run. A node before release 0.6.0 does not say what it has read.
             origins = {name: report.origins[name][:64] for name in names if name in report.origins}

@@ -15,6 +15,8 @@ from api.types.objects import Service
 from api.types.site import SiteBackup, StopBackup
 from manager.labels import backuppolicy
 from manager.labels.definitions import is_replicated
+from manager.replication import backups as member_backups
+from manager.replication.backups import find_current_members
 from manager.store.view import View
 from manager.volumes import defaultbackups
 
@@ -33,8 +35,15 @@ class Slot(NamedTuple):
         return f"{self.service.spec.name}.{self.number}"
 
     @property
-    def is_due_or_running(self) -> bool:
-        return bool(self.status.run_id) or not self.status.started_at
+    def is_pending(self) -> bool:
+        """A scheduled run or a check that follows the awaited snapshot does not count."""
+        return not self.status.started_at or (self.status.owes_snapshot and bool(self.status.run_id))
+
+    @property
+    def failure(self) -> str:
+        """Why the data has no new snapshot. The status also has an error if only the retention has failed."""
+        lacks_snapshot = self.status.owes_snapshot or not self.status.snapshot
+        return self.error or (self.status.error if lacks_snapshot else "")
 
 
 def is_requested(service: Service, slot: SlotStatus, site: SiteBackup | None) -> bool:
@@ -51,7 +60,9 @@ def with_request(service: Service, slot: SlotStatus, status: BackupStatus, site:
     if status.run_id:
         return status  # it may have copied the data before the request, so another one follows
     after = replace(status, served_request=site.requested_at)
-    return replace(after, started_at=0, freeze_timed_out=False) if is_requested(service, slot, site) else after
+    if not is_requested(service, slot, site):
+        return after
+    return replace(after, started_at=0, owes_snapshot=True, freeze_timed_out=False)
 
 
 def list_slots(view: View) -> Iterator[Slot]:
@@ -64,10 +75,14 @@ def list_slots(view: View) -> Iterator[Slot]:
             backuppolicy.policy_of(view, service)
         except InvalidArgument as invalid:
             error = invalid.message
-        for number in defaultbackups.select_slots(view, service):
-            status = service.slots[number].backup
-            if status is not None or not is_replicated(service.spec.labels):  # otherwise another member is backed up
-                yield Slot(service, number, status or BackupStatus(), error)
+        numbers = defaultbackups.select_slots(view, service)
+        if is_replicated(service.spec.labels):
+            holders = [number for number in numbers if service.slots[number].backup is not None]
+            if not holders and member_backups.choose_member(service, find_current_members(view, service)) is None:
+                error = error or member_backups.NO_MEMBER
+            numbers = holders or numbers[:1]  # only one member is backed up
+        for number in numbers:
+            yield Slot(service, number, service.slots[number].backup or BackupStatus(), error)
 
 
 def list_pending(view: View, site: SiteBackup) -> list[str]:
@@ -76,14 +91,13 @@ def list_pending(view: View, site: SiteBackup) -> list[str]:
         slot.name
         for slot in list_slots(view)
         if not slot.error
-        if slot.is_due_or_running or is_requested(slot.service, slot.service.slots[slot.number], site)
+        if slot.is_pending or is_requested(slot.service, slot.service.slots[slot.number], site)
     )
 
 
-def find_failed_labels(view: View) -> dict[str, str]:
-    """By slot, why the last backup of a service with the label has failed. A new attempt under way may succeed."""
-    labelled = (slot for slot in list_slots(view) if BACKUP in slot.service.spec.labels and not slot.status.run_id)
-    return {slot.name: error for slot in labelled if (error := slot.error or slot.status.error)}
+def find_failures(view: View) -> dict[str, str]:
+    """By slot, why its last backup has made no snapshot. A new attempt under way may succeed."""
+    return {slot.name: slot.failure for slot in list_slots(view) if slot.failure and not slot.status.run_id}
 
 
 def list_stop_backups(view: View) -> list[StopBackup]:
@@ -94,9 +108,12 @@ def list_stop_backups(view: View) -> list[StopBackup]:
         if not stopped:
             continue
         backup = StopBackup(slot=slot.name, stopped=sorted(service.spec.name for service in stopped), error=slot.error)
-        is_answered = slot.status.served_stop == max(service.stopped_at for service in stopped)
-        if not slot.error and is_answered and not slot.is_due_or_running:
-            backup.error, backup.snapshot = slot.status.error, slot.status.snapshot
+        stopped_at = max(service.stopped_at for service in stopped)
+        is_answered = slot.status.served_stop == stopped_at
+        if not slot.error and is_answered and not slot.is_pending:
+            # A run that has left all data out ends without an error, and without a snapshot.
+            is_new = slot.status.taken_at >= stopped_at or not slot.status.left_out
+            backup.error, backup.snapshot = slot.failure, slot.status.snapshot if is_new else ""
         else:
             backup.pending = not slot.error
         backups.append(backup)

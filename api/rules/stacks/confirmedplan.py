@@ -11,7 +11,8 @@ VARIABLE: Final = "SHOAL_CONFIRMED_PLAN"
 """If it is set, a dry run ends with the digest of its plan, and a real run requires the plan with this digest. The
 plan of a removal is the sorted list of the stack's services."""
 BEGUN_VARIABLE: Final = "SHOAL_BEGUN_FILE"
-"""If it is set, the command creates this file when it begins its revision. From then on it has its own time limits."""
+"""If it is set, the command creates this file when it begins its revision, or to wait for a backup. From then on it has
+its own time limits."""
 
 
 def digest_plan(plan: object) -> str:

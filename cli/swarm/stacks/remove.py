@@ -284,10 +284,10 @@ def _remove_volume(client: Client, row: SwarmVolume) -> None:
 
 def _describe_deletion(row: SwarmVolume) -> str:
     size = f" ({human_size(row.size)})" if row.size >= 0 else ""
-    snapshot = "which has no snapshot"
-    if row.backup is not None and row.backup.snapshot:
-        snapshot = f"whose last snapshot is {format_age(row.backup.time, time.time_ns())} old"
-    return f"delete volume {row.name} on {row.node} and all its data{size}, {snapshot}"
+    step = f"delete volume {row.name} on {row.node} and all its data{size}"
+    if row.backup is None or not row.backup.snapshot:  # only a present service records its snapshots
+        return step
+    return f"{step}, whose last snapshot is {format_age(row.backup.time, time.time_ns())} old"
 
 
 def remove_volumes(client: Client, args: argparse.Namespace) -> str:

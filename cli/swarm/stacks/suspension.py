@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -77,6 +78,8 @@ def stop(words: Sequence[str]) -> str:
         with _explain_interruption(f"shoal stop {names} stops the rest, and shoal start {names} undoes it"):
             _stop_all(client, selection, args.timeout)
     lines = [f"stopped {', '.join(selection.chosen)}"]
+    if marker := os.environ.get(confirmedplan.BEGUN_VARIABLE):
+        Path(marker).touch()
     # Without the locks, so that another command can start the services meanwhile.
     with _explain_interruption(f"the services stay stopped, and their backup goes on. shoal stop {names} waits for it"):
         lines += _await_backups(client, selection, args.timeout)
@@ -207,13 +210,15 @@ def _await_backups(client: Client, selection: _Selection, timeout_s: int) -> lis
         return [backup for backup in report.stop_backups or () if selection.chosen.keys() & backup.stopped]
 
     backups, poll = read(), Poll(timeout_s)
-    expected = {backup.slot for backup in backups}
+    # By service, because another member of a replicated service may take the backup over.
+    expected = {name for backup in backups for name in selection.chosen.keys() & backup.stopped}
     if any(backup.pending for backup in backups):
         with show_elapsed_time("backing up the data"):
             while any(backup.pending for backup in backups) and not poll.expired:
                 poll.pause()
                 backups = read()
-    reasons = dict.fromkeys(expected - {backup.slot for backup in backups}, "another command has cancelled it")
+    cancelled = expected.difference(*(backup.stopped for backup in backups))
+    reasons = dict.fromkeys(cancelled, "another command has cancelled it")
     for backup in backups:
         if backup.pending or backup.error:
             reasons[backup.slot] = backup.error or f"it has not ended after {timeout_s} s, and goes on"

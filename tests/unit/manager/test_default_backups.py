@@ -204,6 +204,34 @@ def test_the_report_has_the_backup_of_a_stop(labels, result):
     assert state(ended) == (False, result.get("error") or "last")
 
 
+def test_the_start_of_one_user_repeats_the_backup_for_another_that_stays_stopped():
+    running = replace(RECENT, run_id="first", node_id="a", served_stop=NIGHT + 2 * NS, owes_snapshot=True)
+    service = planned(replace(deployed(status=running), stopped_at=NIGHT + NS), now=NIGHT + 3 * NS)
+    (backup,) = report(view_of(SITE, node(), service)).stop_backups
+    assert (backup.pending, service.slots[1].backup.run_id) == (True, "run")
+
+
+def test_a_request_ends_with_its_snapshot_whatever_the_retention_and_later_runs_do():
+    service = planned(deployed(labels=YEARLY, status=RECENT), now=NIGHT + 2 * NS, site=REQUESTED)
+    result = VolumeReport(id="run", snapshot="new", error="old snapshots were not removed")
+    service = backups.apply_report(service, "a", result, NIGHT + 3 * NS)
+    later = planned(service, now=NIGHT + HOUR, site=REQUESTED)
+    assert later.slots[1].backup.run_id
+    for found in (report(view_of(REQUESTED, node(), state), NIGHT + HOUR) for state in (service, later)):
+        assert (found.pending_data, found.data_error) == ([], "")
+
+
+def test_a_replicated_service_without_a_serving_member_fails_the_sites_backup():
+    service = planned(deployed(labels=YEARLY | {"shoal.volumes": "replicated"}, status=None), site=REQUESTED)
+    assert "db.1: no member serves" in report(view_of(REQUESTED, node(), service), NIGHT + HOUR).data_error
+
+
+def test_a_backup_whose_node_goes_down_during_the_copy_is_tried_again():
+    copying = replace(RECENT, run_id="first", node_id="a", total_bytes=1)
+    failed = planned(deployed(status=copying), host=node(state=NodeState.DOWN))
+    assert starts(failed, now=NIGHT + HOUR)
+
+
 def test_failed_and_overdue_data_is_one_fault():
     failed = deployed(status=replace(WAITING, error="no space"))
     view = view_of(SITE, node(), failed, deployed("queue", mounts=[replace(DATA, source="jobs")]))
@@ -359,7 +387,7 @@ def test_a_label_that_has_failed_fails_the_sites_backup():
         service = deployed(labels={"shoal.backup": "@daily"}, status=replace(WAITING, **status))
         return report(view_of(SITE, node(), service), NIGHT).data_error
 
-    assert error(error="no space") == error(error="no space", snapshot="s") == "db.1: no space"
+    assert error(error="no space") == error(error="no space", snapshot="s", owes_snapshot=True) == "db.1: no space"
     assert error() == ""
 
 
