@@ -226,7 +226,10 @@ async def what_is_broken_on_purpose_or_was_broken_before_passes(user):
     await deploy(user, replace(web, setting=3), replace(API, replicas=0))
     await deploy(user, replace(web, setting=4), replace(API, replicas=1))
     await deploy(user, replace(web, fails=visitors.WITH_500), API, options=[ALLOW])
-    await deploy(user, replace(web, fails=visitors.WITH_500), replace(API, setting=2))
+    await deploy(user, replace(web, fails=visitors.WITH_500), API)
+    # The backend may be the cause, so its change needs evidence that it has worked.
+    output = await deploy(user, replace(web, fails=visitors.WITH_500), replace(API, setting=2), status=1)
+    assert "live but broken" in output, output
 
 
 @case
