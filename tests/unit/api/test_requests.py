@@ -4,6 +4,7 @@ dockerd does nothing with it, either."""
 import importlib
 import inspect
 import pkgutil
+from annotationlib import Format
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from functools import cache
@@ -46,7 +47,8 @@ def served() -> dict[str, Route]:
     found: dict[str, Route] = {}
     for module in pkgutil.iter_modules(routers.__path__):
         make = importlib.import_module(f"{routers.__name__}.{module.name}").routes
-        for route in make(*(MagicMock() for _ in inspect.signature(make).parameters)):
+        parameters = inspect.signature(make, annotation_format=Format.STRING).parameters
+        for route in make(*(MagicMock() for _ in parameters)):
             found.setdefault(f"{route.method} {plain(route.path)}", route)
     return found
 

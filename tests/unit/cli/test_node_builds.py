@@ -9,7 +9,6 @@ import pytest
 
 from api.errors import Upstream
 from cli.swarm.nodes import buildcache, packages
-from daemon import source
 
 
 class FakeHost(contextlib.AbstractContextManager):
@@ -39,14 +38,14 @@ def install(tmp_path, monkeypatch):
     """Returns the name of the host whose build was installed."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.setattr(packages, "Host", FakeHost)
-    monkeypatch.setattr(source, "package_version", lambda: "1.dirty")
+    monkeypatch.setattr(packages, "package_version", lambda: "1.dirty")
 
     def run(name, builder="", swarm="one", code=b"a", managers=("m1", "m2")):
         with tarfile.open(fileobj=(packed := io.BytesIO()), mode="w") as tar:
             member = tarfile.TarInfo("main.py")
             member.size = len(code)
             tar.addfile(member, io.BytesIO(code))
-        monkeypatch.setattr(source, "build_archive", packed.getvalue)
+        monkeypatch.setattr(packages, "build_archive", packed.getvalue)
         known = {manager: buildcache.Manager(f"{swarm}-{manager}", manager) for manager in managers}
         packages.Offer(host := FakeHost(name), None).install(list(known.values()), builder=known.get(builder))
         return host.file.decode()

@@ -8,7 +8,9 @@ import pytest
 from api.errors import Conflict
 from cli.swarm.stacks import remove
 
-ROW = SimpleNamespace(name="data", node="m1", node_id="node", driver="local", size=0, slots=[], named_by=[])
+ROW = SimpleNamespace(
+    name="data", node="m1", node_id="node", driver="local", size=0, slots=[], named_by=[], backup=None
+)
 ARGUMENTS = SimpleNamespace(names=["data"], node="", yes=True, dry_run=False)
 
 

@@ -10,8 +10,8 @@ import pytest
 from tests.support.seccomp import answer
 from worker.engine.runtime import capabilities
 
-FAMILIES = {*range(12), *range(13, 19), 21, 22, 24, *range(26, 34), 35, 36, 39, *range(41, 46)}
-"""Address families of sockets that dockerd allows."""
+FAMILIES = {0, 1, 2, *range(7, 11), *range(13, 19), 21, 22, 24, *range(26, 34), 35, 36, 39, *range(41, 46)}
+"""Address families of sockets that the newest dockerd allows."""
 PERSONALITIES = {0x0, 0x8, 0x20000, 0x20008, 0xFFFFFFFF}
 NAMESPACES = 0x7E020000
 """Flags that `clone` may not have without CAP_SYS_ADMIN."""
