@@ -48,6 +48,7 @@ def test_bootstrap_names_missing_prerequisites(
     (tmp_path / "script").mkdir()
     shutil.copy(ROOT / "script/bootstrap", tmp_path / "script")
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
+    shutil.copy(ROOT / ".python-version", tmp_path)
     shutil.copytree(ROOT / "requirements", tmp_path / "requirements")
     command = [str(programs / "bash"), str(tmp_path / "script/bootstrap")]
     done = subprocess.run(command, env={"PATH": str(programs)}, capture_output=True, text=True, timeout=20)
@@ -71,6 +72,7 @@ def fake_clone(tmp_path: Path) -> dict[str, str]:
         (tmp_path / name).mkdir(parents=True)
     shutil.copy(ROOT / "script/bootstrap", tmp_path / "script")
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
+    shutil.copy(ROOT / ".python-version", tmp_path)
     shutil.copytree(ROOT / "requirements", tmp_path / "requirements")
     for name, text in {
         ".venv/bin/python": FAKE_PYTHON,
