@@ -146,6 +146,7 @@ services:
     deploy: {{mode: replicated-job, restart_policy: {{condition: none}}}}
   web:
     <<: *base
+    command: [httpd, -f]
     environment: {{DB: "${{DB}}"}}
     depends_on: {{migrate: {{condition: service_completed_successfully}}}}
     labels:
@@ -153,7 +154,6 @@ services:
       shoal.http.port: "80"
       shoal.http.tls: "off"
       shoal.http.basic-auth: "secret:admins"
-      shoal.port-check: "false"
 secrets:
   admins: {{file: admins.txt}}
 """
