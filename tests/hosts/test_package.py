@@ -73,7 +73,10 @@ def check_upgrade(tmp_path: Path, install: str, prefix: str) -> None:
 
         machine.write("/etc/apt/sources.list", f"deb {fresh.mirror()} trixie main\n")
         shell(machine, "apt-get update; apt-get full-upgrade -y --no-install-recommends")
-        shell(machine, "apt-get autoremove -y '~i^python3.11-minimal$'; systemctl restart shoald")
+        shell(
+            machine,
+            "apt-get autoremove -y '?and(?installed,?exact-name(python3.11-minimal))'; systemctl restart shoald",
+        )
 
         assert shell(machine, "readlink /proc/$(systemctl show -P MainPID shoald)/exe") == f"{prefix}/bin/python3.15"
         assert '"Running":true' in shell(machine, f"{API} http://shoal/containers/stays/json")
