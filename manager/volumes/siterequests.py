@@ -102,8 +102,10 @@ def find_failures(view: View) -> dict[str, str]:
 
 def list_stop_backups(view: View) -> list[StopBackup]:
     """One for each slot whose data a stopped service uses."""
+    if not any(service.stopped_at for service in view.all(Service)):
+        return []
     backups = []
-    for slot in list_slots(view) if any(service.stopped_at for service in view.all(Service)) else ():
+    for slot in list_slots(view):
         stopped = defaultbackups.list_stopped_users(view, slot.service, slot.number)
         if not stopped:
             continue
