@@ -32,6 +32,7 @@ nav:
       - guides/mysql.md
       - guides/postgres-ha.md
       - guides/undo.md
+      - guides/past.md
       - guides/disasters.md
   - Operate:
       - guides/production.md

@@ -179,6 +179,8 @@ class BackUpVolumes(Operation, frozen=True, kw_only=True):
     slot: int = 0
     """0: all slots."""
     new_repository: bool = False
+    by_certificate: bool = False
+    """The leader sets it for a stack's certificate."""
 
 
 class RecordLocations(Operation, frozen=True, kw_only=True):

@@ -101,6 +101,8 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     """The last `Service.stopped_at` that has made a backup due."""
     owes_snapshot: bool = False
     """A request or a stop has made a backup due, or the last one has failed, and no snapshot has followed."""
+    is_extra: bool = False
+    """As in `BackupOrder`, for the run that is under way or due at once, and its retries."""
     left_out: list[str] = []
     """As in the last `VolumeReport`."""
     copied_at: int = 0

@@ -20,6 +20,10 @@ LEVEL_HEADER = "Shoal-Level"
 CLIENT_TOO_OLD = f"this client is too old for the swarm's release: upgrade shoal to {OLDEST_RELEASE} or later"
 
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
+RESTORED_COPY_LEVEL = 12
+"""`RestoreOrder.copy_of`."""
+EXTRA_BACKUP_LEVEL = 12
+"""`BackupOrder.is_extra`."""
 
 
 class Need(NamedTuple):

@@ -11,6 +11,10 @@ from api.types.base import Record
 
 OLD_COPY_LABEL: Final = "shoal.volumes.old-copy-of"
 """On a volume that Shoal has set aside: its original name."""
+SNAPSHOT_LABEL: Final = "shoal.backup.snapshot"
+"""On a restored volume."""
+COPY_OF_LABEL: Final = "shoal.backup.copy-of"
+"""On a restored volume, until it takes the place of another one: the service whose data it has."""
 
 
 class VolumeIdentity(Record, frozen=True, kw_only=True):

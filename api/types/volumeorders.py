@@ -131,6 +131,9 @@ class BackupOrder(Record, frozen=True, kw_only=True):
     """A check has found damage in the repository, which the new snapshot may share."""
     freeze_timed_out: bool = False
     """As in `BackupStatus`."""
+    is_extra: bool = False
+    """A stack's certificate may have caused it, as often as it likes. So the snapshot has a retention of its own, and
+    displaces neither the other snapshots nor recent ones of its kind."""
 
 
 class VolumeOrders(Record, frozen=True, kw_only=True):

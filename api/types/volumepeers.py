@@ -98,6 +98,8 @@ class Snapshot(Record, frozen=True, kw_only=True):
     """It needs a file of the repository in which a check has found damage."""
     is_default: bool = False
     """As in `BackupOrder`."""
+    is_extra: bool = False
+    """As in `BackupOrder`."""
 
 
 class RestoreOrder(Record, frozen=True, kw_only=True):
@@ -110,6 +112,8 @@ class RestoreOrder(Record, frozen=True, kw_only=True):
     """The snapshot is of a member of a replicated service, so those of the other members have the same data."""
     directory: str = ""
     """Restore the one name to this path of the host, and not into a volume. `replace` sets its files aside."""
+    copy_of: str = ""
+    """The value of `COPY_OF_LABEL` for the new volumes."""
 
 
 class Query(Record, frozen=True, kw_only=True):

@@ -97,6 +97,10 @@ class SwarmVolume(Api, kw_only=True):
     """The stack that has created it."""
     project: str = ""
     """The Compose project that has created it."""
+    copy_of: str = ""
+    """For a restored copy, the service whose data it has."""
+    snapshot: str = ""
+    """The snapshot from which that copy was restored."""
     standby: StandbyView | None = None
     transfer: TransferView | None = None
     move_targets: list[str] = []
@@ -195,3 +199,5 @@ class Restored(Api, kw_only=True):
     """With `replace` in a swarm: the rest of the work."""
     newer: list[SnapshotView] = []
     """As in `RestorePlan`."""
+    service: str = ""
+    """The service beside whose data `shoal run --volume` can mount the new volumes."""

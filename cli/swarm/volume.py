@@ -31,6 +31,7 @@ from cli.swarm.common import project
 from cli.swarm.common.connection import connect
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import service_named
+from cli.swarm.oneoff import copies
 from cli.swarm.stacks import remove
 from cli.swarm.volumestart import lacks_build, onward_move, start_failure
 
@@ -385,7 +386,11 @@ def _restore_volumes(client: Client, args: argparse.Namespace) -> str:
     output.warn(restored.snapshot.warning, "" if body.snapshot else text.describe_passed_over(restored.newer))
     line = f"restored {text.describe_snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if not args.replace:
-        return line
+        if not restored.service:
+            return line
+        output.print_line(line)
+        output.note(f"To look at the files, run: {copies.format_command(restored.service, restored.volumes)}")
+        return ""
     kept = text.any_data_is_kept()
     if restored.set_aside:
         kept = f"The replaced data is kept as {', '.join(restored.set_aside)}"

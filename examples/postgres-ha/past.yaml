@@ -1,4 +1,4 @@
-# A copy of the database as it was at an earlier time, beside the stack `pg`. See docs/guides/undo.md.
+# A copy of the database as it was at an earlier time, beside the stack `pg`. See docs/guides/past.md.
 services:
   copy:
     build: .

@@ -1,4 +1,4 @@
-# A copy of the database as it was at an earlier time, beside the stack `shop`. See docs/guides/undo.md.
+# A copy of the database as it was at an earlier time, beside the stack `shop`. See docs/guides/past.md.
 services:
   copy:
     image: postgres:17 # this and the path of the volume must be those of `db` in compose.yaml

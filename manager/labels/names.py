@@ -28,6 +28,7 @@ NAMES: Final = frozenset(
 """The labels of services, apart from the next."""
 SET_BY_SHOAL: Final = frozenset(
     {
+        "shoal.backup.copy-of",
         "shoal.backup.snapshot",
         "shoal.client.role",
         "shoal.node",

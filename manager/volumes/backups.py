@@ -153,6 +153,8 @@ def plan_backups(
                 status = siterequests.with_request(service, slot, status, site_of_requests)
             status = _after_stop(view, defaultbackups.list_stopped_users(view, service, number), status)
             due = policy.schedule.next(status.started_at)
+            if status.is_extra and status.started_at and not status.run_id and due <= now:
+                status = replace(status, is_extra=False)  # the next run is no retry, but the scheduled one
             if status.error and not (is_default and status.has_copied):
                 due = min(due, status.failed_at + RETRY_NS)
             elif status.error and 0 < status.attempts < defaultbackups.ATTEMPTS_MAX:
@@ -186,13 +188,13 @@ def _after_stop(view: View, stopped: Collection[Service], status: BackupStatus) 
             return status
         if stopped_at:  # another user stays stopped, so the run begins again
             return replace(status, run_id="", waiting="", started_at=0)
-        status = replace(status, run_id="", waiting="", owes_snapshot=bool(status.error))
+        status = replace(status, run_id="", waiting="", owes_snapshot=bool(status.error), is_extra=False)
         return replace(status, started_at=max(status.taken_at, status.since))
     if stopped_at == status.served_stop or status.run_id:
         return status
     if any(may_run(task) and not task.unreachable for user in stopped for task in view.tasks_of_service(user.id)):
         return status
-    return replace(status, served_stop=stopped_at, started_at=0, owes_snapshot=True)
+    return replace(status, served_stop=stopped_at, started_at=0, owes_snapshot=True, is_extra=True)
 
 
 def _with_one_member(
@@ -315,7 +317,7 @@ def _record_end(status: BackupStatus, error: str, now: int) -> BackupStatus:
         return replace(after, check_error=error)
     attempts = status.attempts % defaultbackups.ATTEMPTS_MAX + 1 if error and status.total_bytes else 0
     after = replace(after, has_copied=bool(status.total_bytes), attempts=attempts, owes_snapshot=bool(error))
-    return replace(after, error=error, failed_at=now if error else 0)
+    return replace(after, error=error, failed_at=now if error else 0, is_extra=status.is_extra and bool(error))
 
 
 def _why_blocked(view: View, service: Service, status: BackupStatus) -> str:
@@ -426,6 +428,7 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
             optional=sorted({*volumes, *binds} - named),
             is_damaged=bool(repositorychecks.describe_damage(view, status)),
             freeze_timed_out=status.freeze_timed_out,
+            is_extra=status.is_extra,
         )
         yield status, order
 

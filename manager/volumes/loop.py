@@ -234,8 +234,10 @@ class VolumeController:
 
     async def back_up(self, operation: ops.BackUpVolumes) -> None:
         def change(batch: Batch) -> None:
-            view, ref, new = batch.view, operation.ref, operation.new_repository
-            batch.put_state(requests.with_backup(view, ref, operation.slot, batch.now, swarm_id, new_repository=new))
+            options = {"new_repository": operation.new_repository, "by_certificate": operation.by_certificate}
+            batch.put_state(
+                requests.with_backup(batch.view, operation.ref, operation.slot, batch.now, swarm_id, **options)
+            )
 
         await self._store.update(Component.CONTROL_API, change)
 

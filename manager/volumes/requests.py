@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.labels import DEPLOYED_BY, STANDBY, VOLUMES
 from api.types.labelstate import BackupStatus
+from api.types.levels import EXTRA_BACKUP_LEVEL
 from api.types.objects import Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
@@ -235,7 +236,14 @@ def _has_tasks(view: View, name: str) -> bool:
 
 
 def with_backup(
-    view: View, service_ref: str, slot: int, now: int, new_id: Callable[[], str], *, new_repository: bool = False
+    view: View,
+    service_ref: str,
+    slot: int,
+    now: int,
+    new_id: Callable[[], str],
+    *,
+    new_repository: bool = False,
+    by_certificate: bool = False,
 ) -> Service:
     """The service with a backup of one slot, or of all, under way. A backup that runs already is not repeated."""
     service = find_service(view, service_ref)
@@ -265,7 +273,19 @@ def with_backup(
             raise Conflict(f"a {run} of {service.spec.name}.{number} is under way; see shoal volume ls")
         status = replace(backups.record_start(status, slot_status, now, new_id()), new_repository=new_repository)
         status = replace(status, freeze_timed_out=False)  # a user has asked for this freeze
-        if status.damaged:  # the user may have repaired the repository
+        if by_certificate:
+            _require_extra_backups(view, slot_status.home)
+        elif status.damaged:  # the user may have repaired the repository
             status = replace(status, checked_at=repositorychecks.AT_ONCE)
-        slots[number] = replace(slot_status, backup=status)
+        slots[number] = replace(slot_status, backup=replace(status, is_extra=by_certificate))
     return replace(service, slots=service.slots | slots)
+
+
+def _require_extra_backups(view: View, node_id: str) -> None:
+    """An older node would count the snapshot as a scheduled one."""
+    node = view.get(Node, node_id)
+    if node is not None and not node.has_level(EXTRA_BACKUP_LEVEL):
+        raise Conflict(
+            f"node {node.shown_name} runs an older release, which makes no backup for a stack's certificate. Ask an "
+            "administrator to upgrade it, or to run shoal volume backup"
+        )

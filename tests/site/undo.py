@@ -1,11 +1,11 @@
-"""Follows the guide "Undo a mistake", with the reader's own names and commit in place of the guide's."""
+"""Follows the guide "Open a database's past", with the reader's own names and commit in place of the guide's."""
 
 import contextlib
 import re
 
 from tests.site.owner import read_commands
 
-GUIDE = "docs/guides/undo.md"
+GUIDE = "docs/guides/past.md"
 
 
 def follow_section(owner, heading, *, table="orders"):

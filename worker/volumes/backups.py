@@ -229,6 +229,7 @@ class Backups:
             digests={name: summary.digest for name, summary in replica.summaries.items()},
             origins=_collect_origins(order, replica),
             is_default=order.is_default,
+            is_extra=order.is_extra,
         )
         return replica, snapshot, freeze_ns
 

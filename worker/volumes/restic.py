@@ -39,6 +39,11 @@ FAILED = "-failed"
 """Is appended to the first tag of a failed backup's snapshot. Retention, and earlier releases, then pass it by."""
 DEFAULT = "default"
 """A further tag of the snapshots that no label has asked for. The site's retention selects by it."""
+EXTRA = ".extra"
+"""Is appended to the tag `data` of an extra snapshot. restic selects only by the tags that a snapshot has, so a further
+tag would not keep it out of the others' retention."""
+EXTRA_KEPT = "7d"
+"""No number of further backups removes an extra snapshot before this age."""
 DAMAGED = "damaged"
 """A further tag of the failed snapshots that need a damaged file."""
 SEARCHED_AT_ONCE = 10
@@ -315,6 +320,8 @@ class Restic:
         data. Raises Locked, and does not wait. `repack_bytes`: how much it may write before it frees space."""
         if keep:
             rules = backups.format_retention_flags(keep)
+            if like.is_extra:
+                rules.append(f"--keep-within={EXTRA_KEPT}")
             selection = ["--group-by=host", f"--host={like.name}", f"--tag={_format_tags(like)}"]
             rules = [*rules, *([] if repack_bytes is None else [f"--max-repack-size={repack_bytes}"])]
             await self._run_command(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
@@ -531,7 +538,8 @@ def _list_damaged_packs(errors: str) -> list[str]:
 
 
 def _format_tags(snapshot: Snapshot) -> str:
-    return f"{TAG},owner={snapshot.owner},data={snapshot.data}" + (f",{DEFAULT}" if snapshot.is_default else "")
+    data = snapshot.data + (EXTRA if snapshot.is_extra else "")
+    return f"{TAG},owner={snapshot.owner},data={data}" + (f",{DEFAULT}" if snapshot.is_default else "")
 
 
 def _to_snapshot(snapshot: ListedSnapshot) -> Snapshot:
@@ -544,7 +552,7 @@ def _to_snapshot(snapshot: ListedSnapshot) -> Snapshot:
         volumes=sorted(PurePosixPath(path).name for path in snapshot.paths),
         owner=tags.get("owner", ""),
         node=tags.get("node", ""),
-        data=tags.get("data", ""),
+        data=tags.get("data", "").removesuffix(EXTRA),
         files=-1 if files is None else files,
         size=-1 if size is None else size,
         digests={name.removeprefix(_DIGEST): value for name, value in tags.items() if name.startswith(_DIGEST)},
@@ -552,6 +560,7 @@ def _to_snapshot(snapshot: ListedSnapshot) -> Snapshot:
         failed=TAG + FAILED in snapshot.tags,
         damaged=DAMAGED in snapshot.tags,
         is_default=DEFAULT in snapshot.tags,
+        is_extra=tags.get("data", "").endswith(EXTRA),
     )
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from api.errors import Conflict, Internal, NotFound, Upstream
 from api.rules.volumes.volumenames import is_bind_name, old_copy_name
-from api.types.volumeidentity import OLD_COPY_LABEL
+from api.types.volumeidentity import COPY_OF_LABEL, OLD_COPY_LABEL, SNAPSHOT_LABEL
 from api.types.volumeorders import Repository
 from api.types.volumepeers import RestoreOrder, Snapshot
 from base import faultpoint
@@ -31,7 +31,6 @@ from worker.volumes.local import LocalVolumes
 from worker.volumes.restic import REPAIR, Restic
 from worker.volumes.watchdog import Watchdog
 
-SNAPSHOT_LABEL = "shoal.backup.snapshot"
 REPOSITORY_ADVICE = (
     f"If the repository has lost a file, later backups are affected too until you {REPAIR}. If a file's content is "
     'damaged, as with "ciphertext verification failed", later backups share it: back up to a new repository, and keep '
@@ -64,8 +63,9 @@ class Restores:
             await download(restic, order.snapshot, [*order.names], directory, is_replicated=order.is_replicated)
             await flush(directory)
             faultpoint.reach("copy.restored")
+            labels = {SNAPSHOT_LABEL: order.snapshot} | ({COPY_OF_LABEL: order.copy_of} if order.copy_of else {})
             for name, new in order.names.items():
-                record = VolumeRecord(name=new, labels={SNAPSHOT_LABEL: order.snapshot}, created_ns=now, generation=now)
+                record = VolumeRecord(name=new, labels=labels, created_ns=now, generation=now)
                 await to_its_end(store.install(record, directory / name))
         return await to_its_end(replace_volumes(self._local, replaced, now + 1))
 
@@ -167,6 +167,7 @@ async def replace_volumes(local: LocalVolumes, restored: dict[str, str], generat
         existing, source = local.store.find(name), local.store.find(new)
         labels = dict((existing or source or VolumeRecord(name=name)).labels)
         labels.pop(OLD_COPY_LABEL, None)
+        labels.pop(COPY_OF_LABEL, None)
         if existing is not None and existing.generation != generation:
             set_aside.append(old_copy_name(name, generation))
             await local.rename(name, set_aside[-1], generation, {OLD_COPY_LABEL: name})

@@ -419,7 +419,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=mask_error),
     "volumeviews.SwarmVolume": Fields(
         "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Owners Path"
-        " NamedBy Stack Project Standby Transfer MoveTargets",
+        " NamedBy Stack Project CopyOf Snapshot Standby Transfer MoveTargets",
         Status=mask_error,
     ),
     "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=mask_error),

@@ -15,7 +15,9 @@ from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
 from api.rules.wording.taskerrors import non_zero_exit
 from api.types.servicestatus import ServiceReport
+from api.types.swarm import Mount
 from api.types.swarm_views import NodeView, ServiceCreated, ServiceView, TaskView
+from api.types.volumeviews import SwarmVolumes
 from cli import output
 from cli.parser import SERVICE, Parser
 from cli.swarm.common import project, terminal
@@ -27,7 +29,8 @@ from cli.swarm.deploy.model import IMAGE_ID, STACK
 from cli.swarm.deploy.progress import describe_task_reason
 from cli.swarm.deploy.swarm import Deployed, to_deployed
 from cli.swarm.deploy.translate.lookups import local_image
-from cli.swarm.oneoff import leftovers, livedata, unattended
+from cli.swarm.nodes.state import name_of
+from cli.swarm.oneoff import copies, leftovers, livedata, unattended
 from cli.swarm.oneoff.connectionwatch import ConnectionWatch
 from cli.swarm.oneoff.spec import Overrides, make_one_off_spec
 
@@ -61,6 +64,14 @@ def _build_parser() -> Parser:
     add("-e", "--env", action="append", default=[], help="NAME=VALUE, or NAME to pass on your own value; repeatable")
     add("-u", "--user", help="instead of the service's user")
     add("-w", "--workdir", help="instead of the service's working directory")
+    add(
+        "-v",
+        "--volume",
+        action="append",
+        default=[],
+        metavar="COPY:PATH",
+        help="also mount a copy that shoal volume restore has made of the stack's data; repeatable",
+    )
     add("--entrypoint", help="instead of the service's entrypoint")
     add("-T", "--no-tty", action="store_true", help="allocate no terminal, even if input and output are one")
     add("--write", action="store_true", help="also write to data that a running database may be using")
@@ -98,9 +109,11 @@ def _run_one_off_command(client: Client, args: argparse.Namespace) -> int:
     container = service.spec.task_template.container_spec
     build = view.pinned_image.id if view.pinned_image else container.labels.get(IMAGE_ID, "")
     named = local_image(client, container.image) if build else None
+    mounts, nodes = copies.parse_mounts(args.volume, service.spec), _nodes_of(client, service)
+    node_of_copies = _node_of_copies(client, service, mounts, nodes) if mounts else ""
     protection = livedata.Protection()
     if not args.write:
-        protection = livedata.plan_protection(client, service, args.command, args.entrypoint)
+        protection = livedata.plan_protection(client, service, args.command, args.entrypoint, has_copy=bool(mounts))
     output.warn(protection.warning)
     overrides = Overrides(
         read_only=list(protection.read_only),
@@ -112,8 +125,11 @@ def _run_one_off_command(client: Client, args: argparse.Namespace) -> int:
         workdir=args.workdir,
         tty=terminal.has_terminal() and not args.no_tty and not args.detach,
         is_detached=args.detach,
+        copies=mounts,
+        node_of_copies=node_of_copies,
     )
-    spec = make_one_off_spec(service.spec, overrides, secrets.token_hex(3), _node_of(client, service))
+    node_id = (node_of_copies or nodes[0]) if nodes else ""
+    spec = make_one_off_spec(service.spec, overrides, secrets.token_hex(3), node_id)
     headers = auth_header(container.image) if args.with_registry_auth else {}
     leftovers.remove_abandoned(client, spec.labels.get(STACK, ""), time.time_ns())
     keeps_running, progress = False, terminal.Input()
@@ -160,16 +176,31 @@ def parse_variable(text: str) -> str:
     return text if "=" in text else f"{text}={os.environ[text]}"
 
 
-def _node_of(client: Client, service: Deployed) -> str:
-    """The node with the service's volumes; else one that runs it, and so has its image; else empty."""
+def _nodes_of(client: Client, service: Deployed) -> list[str]:
+    """The nodes with the service's volumes; else those that run it, and so have its image. The best is the first."""
     (report,) = client.get("/swarm/status", list[ServiceReport], service=service.id)
     if (volumes := report.volumes) is not None:
         homes = [home for home in volumes.homes if home.node_state != "removed" and not home.scaled_away]
         if homes := homes or (volumes.homes if volumes.policy else []):
-            return next((home for home in homes if home.node_state == "ready"), homes[0]).node_id
+            return [home.node_id for home in homes if home.node_state == "ready"] or [homes[0].node_id]
     active = {node.id for node in client.get("/nodes", list[NodeView]) if node.spec["Availability"] == "active"}
     running = [task for task in tasks_of(client, service.id) if task.desired_state == task.status.state == "running"]
-    return next((task.node_id for task in reversed(running) if task.node_id and task.node_id in active), "")
+    return [task.node_id for task in reversed(running) if task.node_id and task.node_id in active]
+
+
+def _node_of_copies(client: Client, service: Deployed, mounts: Sequence[Mount], nodes: Sequence[str]) -> str:
+    related = {service.spec.name}
+    if stack := service.spec.labels.get(STACK):
+        members = client.get("/services", list[ServiceView], filters={"label": [f"{STACK}={stack}"]})
+        related |= {member.spec["Name"] for member in members}
+    names = {node.id: name_of(node) for node in client.get("/nodes", list[NodeView])}
+    return copies.choose_node(
+        [mount.source for mount in mounts],
+        client.get("/swarm/volumes", SwarmVolumes),
+        service.spec.name,
+        related,
+        {node_id: names.get(node_id, node_id) for node_id in nodes},
+    )
 
 
 def _wait_for_task(client: Client, service_id: str, is_ready: Callable[[TaskView], bool]) -> TaskView:

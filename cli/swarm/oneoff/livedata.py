@@ -36,7 +36,9 @@ class Protection(NamedTuple):
     warning: str = ""
 
 
-def plan_protection(client: Client, service: Deployed, command: Sequence[str], entrypoint: str | None) -> Protection:
+def plan_protection(
+    client: Client, service: Deployed, command: Sequence[str], entrypoint: str | None, *, has_copy: bool
+) -> Protection:
     spec = service.spec
     # Only a service that keeps running and writes data can get a second writer.
     if not written_sources_by_path(spec) or spec.mode.is_job or SCHEDULE in spec.labels:
@@ -47,11 +49,11 @@ def plan_protection(client: Client, service: Deployed, command: Sequence[str], e
     own: Sequence[str] = spec.task_template.container_spec.args
     with contextlib.suppress(ShoalError):  # only the container shows the image's command
         own = client.get(f"/containers/task/{active[-1].id}/json", _Container).config.cmd or []
-    return protection_beside(spec, own, command, entrypoint)
+    return protection_beside(spec, own, command, entrypoint, has_copy=has_copy)
 
 
 def protection_beside(
-    spec: ServiceSpec, own: Sequence[str], command: Sequence[str], entrypoint: str | None
+    spec: ServiceSpec, own: Sequence[str], command: Sequence[str], entrypoint: str | None, *, has_copy: bool = False
 ) -> Protection:
     """For a service that runs with the arguments `own`. Scripts rely on commands that write, so only one that is sure
     to start a second database server loses that right."""
@@ -66,7 +68,8 @@ def protection_beside(
     is_database = runs_server or _has_labels_of_database(spec)
     # The entrypoint of a database image starts the server if its first argument is an option.
     only_options = entrypoint is None and bool(command) and command[0].startswith("-")
-    if starts_server(requested_command) or (repeats and is_database) or (only_options and runs_server):
+    # A copy is read with a second server, which follows the copy's links to the live log or tablespaces.
+    if starts_server(requested_command) or (repeats and is_database) or ((only_options or has_copy) and runs_server):
         return Protection(
             paths,
             f"{', '.join(paths)} is read-only, because {spec.name} is using it, and a second writer can corrupt a "

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from api.rules.labels import runoptions, secretenv
 from api.types.swarm import (
     HealthCheck,
+    Mount,
     Placement,
     ReplicatedService,
     RestartPolicy,
@@ -35,6 +36,9 @@ class Overrides(msgspec.Struct, frozen=True, kw_only=True):
     """No client attaches, so it starts at once and has no input."""
     read_only: Collection[str] = ()
     """The paths in the container whose mounts become read-only."""
+    copies: Sequence[Mount] = ()
+    """Further mounts."""
+    node_of_copies: str = ""
 
 
 def make_one_off_spec(service: ServiceSpec, overrides: Overrides, suffix: str, node_id: str) -> ServiceSpec:
@@ -49,6 +53,13 @@ def make_one_off_spec(service: ServiceSpec, overrides: Overrides, suffix: str, n
         command, args = words[:1], words[1:]
     variables = {variable.partition("=")[0]: variable for variable in (*container.env, *overrides.env)}
     own = {ONE_OFF: "True"} | {name: value for name, value in service.labels.items() if name == STACK}
+    mounts = [
+        replace(mount, read_only=True) if mount.target in overrides.read_only else mount for mount in container.mounts
+    ]
+    placement = Placement(constraints=[f"node.id=={node_id}"]) if node_id else task.placement
+    if overrides.node_of_copies and not node_id:  # the service's own rules still decide whether that node fits
+        placement = placement or Placement()
+        placement = replace(placement, constraints=[*placement.constraints, f"node.id=={overrides.node_of_copies}"])
     container = replace(
         container,
         image=overrides.image or container.image,
@@ -57,10 +68,7 @@ def make_one_off_spec(service: ServiceSpec, overrides: Overrides, suffix: str, n
         env=list(variables.values()),
         user=container.user if overrides.user is None else overrides.user,
         dir=container.dir if overrides.workdir is None else overrides.workdir,
-        mounts=[
-            replace(mount, read_only=True) if mount.target in overrides.read_only else mount
-            for mount in container.mounts
-        ],
+        mounts=[*mounts, *overrides.copies],
         labels=own,
         healthcheck=HealthCheck(test=["NONE"]),
         tty=overrides.tty,
@@ -72,7 +80,7 @@ def make_one_off_spec(service: ServiceSpec, overrides: Overrides, suffix: str, n
         container_spec=container,
         restart_policy=RestartPolicy(condition="none"),
         resources=replace(task.resources, reservations=None) if task.resources is not None else None,
-        placement=Placement(constraints=[f"node.id=={node_id}"]) if node_id else task.placement,
+        placement=placement,
         networks=[replace(attachment, aliases=[]) for attachment in task.networks],
     )
     overridden = {secretenv.PREFIX + variable.partition("=")[0] for variable in overrides.env}

@@ -44,7 +44,7 @@ from worker.engine.registry.registries import Registries
 _FEATURES: Final = {
     r"\b(exec|attach)\b": "docker exec and attach. Use shoal exec, with the grant exec",
     r"/swarm/http\b": "the HTTP proxy's routes and settings, which all stacks share",
-    r"/swarm/volumes/backup$": "a backup on request. Ask an administrator to run shoal volume backup",
+    r"/swarm/volumes/(snapshots|restore)": "reading backups. Ask an administrator to run shoal volume restore",
 }
 """By a part of the path: refused requests that users make with ordinary commands."""
 

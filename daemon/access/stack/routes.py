@@ -20,7 +20,7 @@ from api.types.network import NetworkCreate
 from api.types.objects import Service, Task
 from api.types.servicestatus import PlanRequest
 from api.types.swarm import BUILD_REPOSITORY
-from api.types.volumeviews import RemovalBody
+from api.types.volumeviews import BackupBody, RemovalBody
 from base import decoding
 from daemon.access.stack.beforebuild import find_needs
 from daemon.access.stack.call import Call, Rule, fetch_body, fetch_full_and_masked
@@ -230,6 +230,14 @@ async def _remove_volume(call: Call) -> web.StreamResponse:
     return await call.work()
 
 
+async def _back_up(call: Call) -> web.StreamResponse:
+    """Only a service's own backup is an operation, which the leader checks. The handler makes any other itself."""
+    body = await read_json(call.request, BackupBody)
+    if body != BackupBody(name=body.name, slot=body.slot):
+        raise call.owner.scope.refusal("a backup with other options than --slot")
+    return await call.work()
+
+
 async def _own_image(call: Call) -> web.StreamResponse:
     """Any other one is absent, so that a deployment asks its registry. Its layers' digests must stay unknown: a
     manifest that lists them gets the layers without a download."""
@@ -332,6 +340,7 @@ RULES: Final[dict[str, Rule]] = {
     "POST /swarm/version-key": _own_stack,
     "POST /swarm/stacks/{name}/data-plan": _data_plan,
     "POST /swarm/stacks/{name}/grant-check": _grant_check,
+    "POST /swarm/volumes/backup": _back_up,
     "POST /swarm/volumes/remove": _remove_volume,
     "POST /networks/create": _create_network,
     "DELETE /networks/{name}": _remove_network,

@@ -13,6 +13,7 @@ from api.errors import InvalidArgument, NotFound, NotInSwarm, ShoalError, Unavai
 from api.rules.volumes import backups as settings
 from api.rules.volumes.volumenames import is_bind_name, old_copy_name
 from api.types.dataplan import DataPlan, DataRequest
+from api.types.levels import RESTORED_COPY_LEVEL
 from api.types.objects import Node, Service
 from api.types.volumelocations import DataLocation, Location, Locations
 from api.types.volumeorders import BackupOrder, Repository, TransferRequest
@@ -387,6 +388,7 @@ class VolumeApi:
             set_aside=set_aside,
             transfer=transfer,
             newer=plan.newer,
+            service=query.restore.copy_of if query.restore is not None else "",
         )
 
     async def restore_directory(self, node_id: str, repository: Repository, order: RestoreOrder) -> list[str]:
@@ -444,6 +446,9 @@ class VolumeApi:
         order = RestoreOrder(snapshot=snapshot.id, names=names, replace=body.replace and not by_leader)
         if service is not None and is_replicated(service.spec.labels):
             order = replace(order, is_replicated=True)
+        target = view.get(Node, node_id) if view is not None else None
+        if service is not None and target is not None and target.has_level(RESTORED_COPY_LEVEL):
+            order = replace(order, copy_of=service.spec.name)
         newer = snapshotchoice.list_newer(view, of_all_slots, snapshot, body.name)
         plan = RestorePlan(
             snapshot=_to_snapshot_view(view, snapshot, "" if body.snapshot else describe_skipped(snapshots, snapshot)),

@@ -8,6 +8,7 @@ from api.rules.volumes.volumenames import is_bind_name, is_standby_copy_name, ol
 from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 from api.types.labelstate import BackupStatus
 from api.types.objects import Node, Service
+from api.types.volumeidentity import COPY_OF_LABEL, SNAPSHOT_LABEL
 from api.types.volumelocations import NODE_IS
 from api.types.volumepeers import Snapshot, VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Transfer, TransferKind, VolumeSet
@@ -52,6 +53,8 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
             path=volume.path,
             stack=volume.labels.get(STACK_LABEL, ""),
             project=volume.labels.get(COMPOSE_PROJECT_LABEL, ""),
+            copy_of=volume.labels.get(COPY_OF_LABEL, ""),
+            snapshot=volume.labels.get(SNAPSHOT_LABEL, "") if COPY_OF_LABEL in volume.labels else "",
         )
         for node_id, volumes in inventories.items()
         for volume in volumes

@@ -70,7 +70,7 @@ def report() -> None:
 
 
 def check_wal() -> None:
-    """A mistake can be undone only while the database has all WAL since a backup. See docs/guides/undo.md."""
+    """A mistake can be undone only while the database has all WAL since a backup. See docs/guides/past.md."""
     with transaction() as cursor:
         cursor.execute(RECORD_WAL_POSITION)
         cursor.execute(MEASURE_WAL)

@@ -31,6 +31,8 @@ def with_scoped(store: Store, handlers: ops.Handlers) -> ops.Handlers:
         if isinstance(operation, ops.WriteValues | ops.ClearValues | ops.BeginRevision):
             # Other clients must know which values they cannot trust.
             operation = msgspec.structs.replace(operation, certificate=scoped.client)
+        if isinstance(operation, ops.BackUpVolumes):
+            operation = msgspec.structs.replace(operation, by_certificate=True)
         images = {ImageUse(*image) for image in scoped.images}
 
         def check(batch: Batch) -> None:
@@ -69,6 +71,12 @@ def check_request(owner: Ownership, operation: ops.Operation, images: Collection
             spec = find_service(view, operation.ref).spec
             owner.require_stack(stack_of(spec.labels))
             owner.scope.require(f"service {spec.name}", needs_of(owner, spec))
+        case ops.BackUpVolumes(new_repository=False):
+            service = find_service(view, operation.ref)
+            owner.require_stack(stack_of(service.spec.labels))
+            # It freezes all containers that use the service's data, and runs the service's backup command.
+            needs = specs.needs_of_tasks(owner, specs.specs_of_tasks(owner, service))
+            owner.scope.require(f"a backup of service {service.spec.name}", needs)
         case ops.CreateNetwork():
             specs.check_object(owner, "network", operation.spec)
         case ops.RemoveNetwork():

@@ -18,6 +18,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
+from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, Unavailable, Upstream
 from api.rules.volumes.volumenames import bind_name
@@ -120,6 +121,20 @@ async def test_a_backup_after_an_accident_keeps_the_good_snapshot_of_the_same_da
         made.append((await node.backups.run(order(location, keep={"daily": 7, "weekly": 4}))).snapshot)
     await restore(node, location, made[0])
     assert (node.local.store.data("data") / "file").read_text() == "good"
+
+
+async def test_extra_snapshots_displace_only_old_ones_of_their_kind(node, location, tmp_path):
+    ((await volume(node)) / "file").write_text("good")
+    scheduled = await node.backups.run(order(location, keep={"last": 1}))
+    (like,) = await snapshots(node, location)
+    old = replace(like, time=like.time - 8 * 24 * 3600 * NS, volumes=["old"], files=0, is_extra=True)
+    (tmp_path / "old").mkdir()
+    await Restic(order(location).repository, tmp_path / "cache").back_up(tmp_path, old)
+
+    extra = [await node.backups.run(order(location, keep={"last": 1}, is_extra=True)) for _ in range(2)]
+    listed = await snapshots(node, location)
+    assert [snapshot.id for snapshot in listed] == [report.snapshot for report in (scheduled, *extra)]
+    assert {snapshot.data for snapshot in listed} == {like.data}, "a restore takes them for other data"
 
 
 async def test_snapshots_of_the_same_second_keep_their_order(location, tmp_path):

@@ -10,7 +10,7 @@ from api.rules.volumes.volumenames import bind_name
 from api.types.datarecords import DataRecord
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.labelstate import BackupStatus, SlotStatus
-from api.types.levels import LEVEL
+from api.types.levels import LEVEL, OLDEST_LEVEL
 from api.types.objects import Meta, NodeDescription, NodeState, NodeStatus, Task, TaskState, TaskStatus
 from api.types.site import SiteRestore
 from api.types.stacks import StackLock
@@ -248,7 +248,38 @@ def test_no_snapshot_is_removed_after_a_failed_check_of_the_site(labels):
 
 def test_a_stacks_certificate_reaches_no_repository():
     reaching = ("/swarm/site", "/swarm/volumes/backup", "/swarm/volumes/snapshots", "/swarm/volumes/restore")
-    assert [route for route in RULES if route.split()[1].startswith(reaching)] == ["GET /swarm/site"]
+    assert [route for route in RULES if route.split()[1].startswith(reaching)] == [
+        "GET /swarm/site",
+        "POST /swarm/volumes/backup",
+    ]
+
+
+def requested(service, *, host=None, **options):
+    view = view_of(SITE, host or node(), service)
+    return requests.with_backup(view, "db", 0, NIGHT + HOUR, lambda: "run", **options)
+
+
+def test_what_a_certificate_can_cause_is_no_scheduled_snapshot():
+    def is_extra(service, now=NIGHT + HOUR):
+        (order,) = orders(planned(service, now=now))
+        return order.is_extra
+
+    by_certificate = requested(deployed(status=RECENT), by_certificate=True)
+    assert is_extra(by_certificate), "the certificate's backup"
+    assert is_extra(replace(deployed(status=RECENT), stopped_at=NIGHT + NS)), "the backup of a stop"
+    failed = backups.apply_report(by_certificate, "a", VolumeReport(id="run", error="a task has ended"), NIGHT + HOUR)
+    assert is_extra(failed, NIGHT + 2 * HOUR), "its retry"
+
+    assert not is_extra(failed, NIGHT + 24 * HOUR)
+    assert not is_extra(requested(failed))
+    made = backups.apply_report(by_certificate, "a", VolumeReport(id="run", snapshot="s", done=True), NIGHT + HOUR)
+    assert not is_extra(made, NIGHT + 24 * HOUR)
+
+
+def test_a_node_of_the_last_release_makes_no_backup_for_a_certificate():
+    assert requested(deployed(status=RECENT), host=node(OLDEST_LEVEL)).slots[1].backup.run_id
+    with pytest.raises(Conflict, match="runs an older release"):
+        requested(deployed(status=RECENT), host=node(OLDEST_LEVEL), by_certificate=True)
 
 
 def with_own_repository(name, **status):

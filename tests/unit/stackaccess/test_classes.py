@@ -288,6 +288,8 @@ async def test_every_route_is_refused_for_another_stack_or_shows_what_readers_se
             path += "?version=1&stack=blog&image=blog-web"
             if routes.RULES.get(route) is routes._own_image:
                 assert (await world.ci(method, path))[0] == 404
+            elif routes.RULES.get(route) is routes._back_up:
+                await world.refuses(method, path, {"Name": "blog_web"})
             else:
                 await world.refuses(method, path, body if method == "POST" else None)
         for part in ("json", "volumes"):

@@ -277,6 +277,6 @@ def test_the_grant_has_no_value():
             check_grant(grant)
 
 
-async def test_a_refused_backup_names_who_can_make_one(tmp_path):
+async def test_a_refused_restore_names_who_can_make_one(tmp_path):
     async with granted_world(tmp_path) as world:
-        await world.refuses("POST", "/swarm/volumes/backup", {"Name": "shop_web"}, saying="Ask an administrator to run")
+        await world.refuses("POST", "/swarm/volumes/restore", {"Name": "shop_web"}, saying="Ask an administrator")

@@ -81,6 +81,11 @@ class Engine:
     async def record_locations(self, body):
         return await self.host.manager.execute(ops.RecordLocations(request=body))
 
+    async def back_up(self, body):
+        operation = ops.BackUpVolumes(ref=body.name, slot=body.slot, new_repository=body.new_repository)
+        await self.host.manager.execute(operation)
+        return []
+
     async def create(self, body):
         return await self.try_create(body, self.host.control())
 
