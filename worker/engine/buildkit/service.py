@@ -126,7 +126,12 @@ class Service:
                 built = _result_images_from_client(build, await build.wait_for_return())
             response = await self._export(build, owner, built, caches)
             self.history.record_response(request.ref, response)
-            return ControlSolved(response=response)
+        if built is None and request.session:
+            # Such a question has not needed its session, whose connection over SSH may still be opening. buildx would
+            # close it now, and print an error.
+            with contextlib.suppress(NotFound):
+                await (await self._sessions.get(request.session)).greet()
+        return ControlSolved(response=response)
 
     async def build(
         self, ref: str, owner: Owner, request: BuildRequest, exporters: Sequence[Exporter]
