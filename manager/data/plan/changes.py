@@ -181,7 +181,8 @@ class _Judge:
             return False
         if earlier.alternatives:
             text = f"it may continue one of several services, but it would mount {describe_place(new)}"
-        text += f", which {objection.reason}. {self._advice_to_choose(earlier) or objection.remedy}"
+        text += f", which {objection.reason}"
+        way_out = self._advice_to_choose(earlier) or objection.remedy
         advice = datacopy.Advice()
         if subpaths.has_files(plan, new, mount.subpath or ""):
             advice = datacopy.advise_new_volume(plan, mount)
@@ -190,7 +191,7 @@ class _Judge:
             advice = datacopy.advise_copy(plan, service, earlier.mount, mount, needs_flag=needs_flag)
         places = [name_for_slot(mount.place, 1), new, old]
         plan.refuse_unless_allowed(
-            [service], text, *advice.remedies, places=places, code=objection.code, copy=advice.copy
+            [service], text, *advice.remedies, way_out=way_out, places=places, code=objection.code, copy=advice.copy
         )
         return True
 
@@ -338,7 +339,7 @@ def _check_new_volumes(plan: Plan, service: Planned) -> None:
             if not rows and place.mount.source in service.given.external_volumes:
                 texts += _describe_missing_volume(plan, name)
             elif not rows and returns and not place.mount.read_only:
-                texts.append(f"no node has its volume {name} any more. Restore it with shoal volume restore")
+                texts.append(f"no node has its volume {name} any more. Restore it with shoal volume restore SERVICE")
             if not place.mount.read_only:
                 texts += [
                     f"container {container} on {row.node} still writes to volume {name}. Stop it first"

@@ -255,8 +255,9 @@ def _check_moved(plan: Plan, service: Planned) -> None:
                 f"its data at {earlier.target} is in {describe_place(old)}, but that path would be in "
                 f"{describe_place(new)}"
             )
-            text += f". {copies.advise_keeping_mount(plan, earlier)}"
-            _refuse_replacement(plan, service, text, earlier, moved[earlier.target].outer)
+            _refuse_replacement(
+                plan, service, text, copies.advise_keeping_mount(plan, earlier), earlier, moved[earlier.target].outer
+            )
 
 
 def _check_shifted(plan: Plan, service: Planned) -> None:
@@ -275,16 +276,19 @@ def _check_shifted(plan: Plan, service: Planned) -> None:
         if records.is_same(mount.place, earlier.place) and copies.may_have_data(plan, name):
             text = (
                 f"the files of {describe_place(name)} would move from {earlier.target} to {mount.target}, where the "
-                f"program may not find them. {copies.advise_keeping_mount(plan, earlier)}"
+                "program may not find them"
             )
             remedy = (
                 f"To keep their paths, mount a volume with a new name at {mount.target}: the refusal then has the "
                 "commands that copy them"
             )
-            plan.refuse_unless_allowed([service], text, remedy, places=[name])
+            way_out = copies.advise_keeping_mount(plan, earlier)
+            plan.refuse_unless_allowed([service], text, remedy, way_out=way_out, places=[name])
 
 
-def _refuse_replacement(plan: Plan, service: Planned, text: str, earlier: RecordedMount, mount: RecordedMount) -> None:
+def _refuse_replacement(
+    plan: Plan, service: Planned, text: str, way_out: str, earlier: RecordedMount, mount: RecordedMount
+) -> None:
     """The program may take the place of `mount` for its data."""
     old, new = name_for_slot(earlier.place, 1), name_for_slot(mount.place, 1)
     advice = datacopy.Advice()
@@ -293,7 +297,7 @@ def _refuse_replacement(plan: Plan, service: Planned, text: str, earlier: Record
     elif not _advice_to_choose(plan, service):
         needs_flag = bool(plan.owners_of(new)) or not _covers(MountIndex([mount]), earlier.target)
         advice = datacopy.advise_copy(plan, service, earlier, mount, needs_flag=needs_flag)
-    plan.refuse_unless_allowed([service], text, *advice.remedies, places=[new, old], copy=advice.copy)
+    plan.refuse_unless_allowed([service], text, *advice.remedies, way_out=way_out, places=[new, old], copy=advice.copy)
 
 
 def _belongs_to_another_service(plan: Plan, service: Planned, mount: RecordedMount) -> bool:
@@ -332,17 +336,19 @@ def _check_dropped(
         substitute = overlapping or empty or (foreign if plan.is_given_up(earlier) else None)
         if nesting is not None and not plan.has_data(nesting.subdirectory):
             outer = describe_place(name_for_slot(nesting.outer.place, 1))
-            text += f", but it would get an empty directory of {outer}. {remedy}"
+            text += f", but it would get an empty directory of {outer}"
             advice = datacopy.advise_copy(plan, service, earlier, nesting.outer)
-            plan.refuse_unless_allowed([service], text, *advice.remedies, places=[old], copy=advice.copy)
+            plan.refuse_unless_allowed(
+                [service], text, *advice.remedies, way_out=remedy, places=[old], copy=advice.copy
+            )
         elif nesting is None and substitute is not None:
             new = name_for_slot(substitute.place, 1)
             why = "is the data of another service" if plan.has_data(new) else copies.describe_emptiness(plan, old)
             text += f", but it would mount {describe_place(new)} at {substitute.target} instead, which {why}"
             if overlapping is not None or substitute in heirs:
-                _refuse_replacement(plan, service, f"{text}. {remedy}", earlier, substitute)
+                _refuse_replacement(plan, service, text, remedy, earlier, substitute)
             else:
-                plan.refuse_unless_allowed([service], f"{text}. {remedy}", places=[old])
+                plan.refuse_unless_allowed([service], text, way_out=remedy, places=[old])
         elif is_new or not plan.is_given_up(earlier):
             continue
         elif not (nesting or _covers(new_mounts, earlier.target) or _is_configuration(earlier) or is_rollback):
@@ -387,7 +393,7 @@ def _refuse_unmounted(plan: Plan, service: Planned, earlier: RecordedMount, heir
     old = name_for_slot(earlier.place, 1)
     doubt = ", whose node did not respond" if copies.silent_nodes(plan, old) else ""
     text = f"its data at {earlier.target} is in {describe_place(old)}{doubt}, but that path would have no mount"
-    text += f". {copies.advise_keeping_mount(plan, earlier)}"
+    way_out = copies.advise_keeping_mount(plan, earlier)
     remedy = f"If it is only a cache, first deploy with {earlier.target} in the label {DISPOSABLE}"
     places = [old, *(name_for_slot(mount.place, 1) for mount in heirs)]
-    plan.refuse_unless_allowed([service], text, remedy, places=places)
+    plan.refuse_unless_allowed([service], text, remedy, way_out=way_out, places=places)

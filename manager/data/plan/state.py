@@ -343,18 +343,20 @@ class Plan:
         group: Sequence[Planned],
         text: str,
         *remedies: str,
+        way_out: str = "",
         places: Sequence[str] = (),
         code: RefusalCode = RefusalCode.MISSING_DATA,
         copy: DataCopy | None = None,
     ) -> None:
-        """Refuses unless the user has named one of `places`. By default these are all that the services write to."""
+        """Refuses unless the user has named one of `places`. By default these are all that the services write to.
+        `way_out`: a sentence on how to keep this data. It follows `text` only in a refusal."""
         places = places or [name_for_slot(place.name, 1) for service in group for place in written_places(service.spec)]
         places = places or [name_for_slot(place.name, 1) for service in group for place in service.places]
         text = f"{', '.join(service.name for service in group)}: {text}"
         if self.is_named(places):
             self.result.warnings.append(describe_accepted(text))
         else:
-            place = places[0] if places else ""
+            place, text = places[0] if places else "", f"{text}. {way_out}" if way_out else text
             self.result.refusals.append(Refusal(code=code, text=text, remedies=list(remedies), place=place, copy=copy))
 
 

@@ -59,9 +59,13 @@ class Check:
         text = f"its data at {earlier.target} is {_describe(earlier)}, but it would mount {_describe(mount)}"
         if copies.silent_nodes(self._plan, volume):
             text += ", and the node with its data did not respond"
-        text += f". To keep the data, mount the volume {remedy}"
+        way_out = f"To keep the data, mount the volume {remedy}"
         self._plan.refuse_unless_allowed(
-            [self._service], text, *datacopy.advise_new_volume(self._plan, mount).remedies, places=[volume]
+            [self._service],
+            text,
+            *datacopy.advise_new_volume(self._plan, mount).remedies,
+            way_out=way_out,
+            places=[volume],
         )
 
     def _with_subpath(self, predecessor: Predecessor) -> RecordedMount:

@@ -107,7 +107,8 @@ def _warn_about_compose_volumes(lookups: ImageLookups, spec: ServiceSpec, paths:
                 if _normalize_path(mount.destination) in paths and _GENERATED_NAME.fullmatch(mount.name or ""):
                     yield (
                         f"container {container.names[0].lstrip('/')} has {mount.destination} in the anonymous volume "
-                        f"{mount.name}. To keep the data, mount it as an external volume before docker compose down"
+                        f"{mount.name}, whose data is kept only if you mount it as an external volume before docker "
+                        "compose down"
                     )
 
 
