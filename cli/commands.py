@@ -13,11 +13,18 @@ class Command(NamedTuple):
     entry_point: str
     """`module:function`, below `cli`. The function takes the words after the command's name, parses them with a
     `Parser` before it does anything else, and returns the text for the user. It raises ShoalError."""
+    returns_data: bool = False
+    """Its result is the user's data. That of any other is a message, which may name further commands."""
+
+    @property
+    def takes_target(self) -> bool:
+        """Whether it acts on the swarm of `-H` and `--context`."""
+        return self.entry_point.startswith(("swarm.", "host.open:", "version:"))
 
     @property
     def is_for_this_host(self) -> bool:
         # The web UI is the daemon's code, but a client of the API.
-        return self.entry_point.startswith("host.") and not self.entry_point.startswith("host.open:")
+        return self.entry_point.startswith("host.") and not self.takes_target
 
     def run(self, words: Sequence[str]) -> str:
         module, _, function = self.entry_point.partition(":")
@@ -41,7 +48,9 @@ class Command(NamedTuple):
 GROUPS: Final = {
     "Stacks and services": {
         "deploy": Command("build a Compose file's images, deploy it, and wait", "swarm.deploy.command:main"),
-        "env": Command("store a stack's variables and passwords in the swarm", "swarm.env.command:main"),
+        "env": Command(
+            "store a stack's variables and passwords in the swarm", "swarm.env.command:main", returns_data=True
+        ),
         "ls": Command("list the stacks", "swarm.stacks.lists:list_stacks"),
         "ps": Command("list the tasks of a stack or service", "swarm.stacks.lists:list_tasks"),
         "scale": Command("set the number of replicas of services", "swarm.stacks.updates:scale"),
@@ -49,7 +58,9 @@ GROUPS: Final = {
         "stop": Command("stop a stack or services, and keep their data", "swarm.stacks.suspension:stop"),
         "start": Command("start a stopped stack or stopped services", "swarm.stacks.suspension:start"),
         "rm": Command("remove a stack, and with --volumes its data", "swarm.stacks.remove:remove_stack"),
-        "history": Command("list a stack's deployments, and show what they changed", "swarm.deploy.history:main"),
+        "history": Command(
+            "list a stack's deployments, and show what they changed", "swarm.deploy.history:main", returns_data=True
+        ),
         "rollback": Command("roll a whole stack back to an earlier deployment", "swarm.deploy.rollback:main"),
         "status": Command("show services: rollouts, canaries, schedules, problems", "swarm.status:main"),
         "stats": Command("show the CPU and memory of services and nodes", "swarm.stats:main"),
@@ -59,7 +70,7 @@ GROUPS: Final = {
         "forward": Command("forward a local port to a task", "swarm.forward:main"),
         "run": Command("run a one-off command with a service's settings", "swarm.oneoff.command:main"),
         "promote": Command("update all tasks of a service to its canary", "swarm.stacks.updates:promote"),
-        "plan": Command("preview what `docker stack deploy` would change", "swarm.plan:main"),
+        "plan": Command("preview what `docker stack deploy` would change", "swarm.plan:main", returns_data=True),
     },
     "The swarm": {
         "node": Command("list nodes; add, upgrade, reboot and remove hosts", "swarm.nodes.command:main"),
@@ -68,7 +79,7 @@ GROUPS: Final = {
         "http": Command("show and configure the HTTP proxy and its certificates", "swarm.httpproxy:main"),
         "open": Command("serve the web UI", "host.open:main"),
         "access": Command("issue, list and revoke client certificates", "swarm.access.command:main"),
-        "audit": Command("show who changed what, from the logs of all nodes", "swarm.audit:main"),
+        "audit": Command("show who changed what, from the logs of all nodes", "swarm.audit:main", returns_data=True),
         "alerts": Command("list problems, and send faults to chat, phone or email", "swarm.alerts:main"),
         "wireguard": Command("show or switch the encryption of traffic between nodes", "swarm.wireguard:main"),
         "ca": Command("show or rotate the swarm's root CA", "swarm.rootca:main"),
@@ -85,7 +96,7 @@ GROUPS: Final = {
         "recover": Command("list or remove containers that have lost their record", "host.recover:main"),
         "debug": Command("repair overlay networks, or preview rebalancing", "host.debug:main"),
         "version": Command("print the versions of this program and of the daemon", "version:main"),
-        "completion": Command("print the completion script for bash or zsh", "completion:main"),
+        "completion": Command("print the completion script for bash or zsh", "completion:main", returns_data=True),
     },
 }
 COMMANDS: Final = {name: command for group in GROUPS.values() for name, command in group.items()}

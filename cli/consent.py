@@ -51,7 +51,7 @@ def require(
 def confirm(plan: Iterable[str], args: argparse.Namespace) -> bool:
     """Prints the plan. False for a dry run. Raises as `require`."""
     for line in ("Plan:", *(f"  {step}" for step in plan)):
-        output.print_line(output.with_target(line))
+        output.print_message(line)
     if not args.dry_run:
         require(args)
     return not args.dry_run

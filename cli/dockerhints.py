@@ -1,8 +1,9 @@
-"""What to run in place of a command that docker or Compose has, and `shoal` has not."""
+"""What to run in place of a command that docker, Compose or Kamal has, and `shoal` has not."""
 
 from typing import Final
 
 _ADVICE: Final = {
+    "setup": "shoal node add USER@HOST, which installs Shoal there",
     "up": "shoal deploy",
     "down": "shoal rm STACK",
     "top": "shoal ps",
@@ -11,7 +12,7 @@ _ADVICE: Final = {
     "inspect": "shoal status SERVICE, or docker service inspect STACK_SERVICE",
     "cp": "shoal exec -T SERVICE -- cat PATH >FILE: docker cp reaches only the containers of one node",
 }
-"""For the verbs with which a user of Compose means the project, and docker the containers of one host."""
+"""Mostly for the verbs with which a user of Compose means the project, and docker the containers of one host."""
 _DOCKER: Final = """
     attach build builder buildx commit container context create diff events export image images import info kill load
     login logout manifest network pause plugin port pull push rename rmi save search secret service stack swarm system

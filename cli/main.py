@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from api.errors import NotSupported, ShoalError
 from cli import output
-from cli.commands import COMMANDS, GROUPS
+from cli.commands import COMMANDS, GROUPS, Command
 lazy from api.client.target import resolve
 lazy from cli import dockerhints
 lazy from cli.completion import complete
@@ -17,8 +17,6 @@ lazy from daemon.version import with_commit
 
 HELP = ("-h", "--help")
 TARGET_FLAGS = {"-H": "--host", "--host": "--host", "-c": "--context", "--context": "--context"}
-WITH_HINTS = ("alerts", "deploy", "http", "node", "promote", "restart", "rollback", "scale", "site", "status", "volume")
-"""Their results are messages that may name further commands. Those of the others are the user's data."""
 USAGE_STATUS = 2
 INTERRUPTED_STATUS = 130
 
@@ -27,6 +25,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Returns the process's exit status."""
     words = list(sys.argv[1:] if argv is None else argv)
     output.target_flag, output.docker_flag, output.has_named_target = (), (), False
+    output.logins_as_root.clear()
     if isinstance(sys.stdout, io.TextIOWrapper):  # users' text may not fit the locale's encoding
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
@@ -64,13 +63,19 @@ def _dispatch_command(words: list[str]) -> int:
     command = COMMANDS[name]
     if command.is_for_this_host:
         _check_host_command(name, [*target, *arguments])
-    at = arguments.index("--") if "--" in arguments else len(arguments)
-    has_subcommands = bool(target) and bool(command.parser().subcommands)
-    text = command.run([*arguments[:at], *target, *arguments[at:]] if has_subcommands else [*target, *arguments])
+        output.note_local_login()
+    text = command.run(place_target(command, target, arguments))
     if text:
-        has_hints = name in WITH_HINTS and "--json" not in arguments
+        has_hints = not command.returns_data and "--json" not in arguments
         output.write(sys.stdout, f"{output.with_target(text) if has_hints else text}\n")
     return 0
+
+
+def place_target(command: Command, target: Sequence[str], arguments: Sequence[str]) -> list[str]:
+    """Returns the words for the command's parser."""
+    at = arguments.index("--") if "--" in arguments else len(arguments)
+    has_subcommands = bool(target) and bool(command.parser().subcommands)
+    return [*arguments[:at], *target, *arguments[at:]] if has_subcommands else [*target, *arguments]
 
 
 def _leading_target(words: list[str]) -> tuple[list[str], list[str]]:

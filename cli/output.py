@@ -6,13 +6,18 @@ import shlex
 import sys
 from collections.abc import Sequence
 from typing import Final, TextIO
+lazy import textwrap
 
 lazy import msgspec
+
+from base.hints import FOR_ADMINISTRATOR, ROOT_PROGRAMS
+from cli.commands import COMMANDS
 
 BOLD: Final = "1"
 RED: Final = "31"
 GREEN: Final = "32"
 YELLOW: Final = "33"
+TABLE_WIDTH: Final = 100
 LOG_PREFIX: Final = "| "
 """Marks a line of a program's own output within a message."""
 
@@ -22,17 +27,20 @@ docker_flag: Sequence[str] = ()
 """The same for the docker CLI, whose default is another socket than Shoal's."""
 has_named_target = False
 """The command has printed which swarm it changes."""
+logins_as_root: set[bool] = set()
+"""For each host that the command knows its user's login to, whether that is root. Such a host may lack sudo."""
+_SWARM_COMMANDS: Final = "|".join(name for name, command in COMMANDS.items() if command.takes_target)
 _SWARM_COMMAND: Final = re.compile(
-    r"(?<![\w./-])(?:shoal(?= (?:access|alerts|audit|ca|deploy|env|exec|forward|history|http|logs|ls|node|open|plan|"
-    r"promote|ps|restart|rm|rollback|run|scale|site|status|timeline|volume|wireguard)\b)"
+    rf"(?<![\w./-])(?<!sudo )(?:shoal(?= (?:{_SWARM_COMMANDS})(?![\w-]))"
     r"|docker(?= (?:(?:config|network (?:create|rm)|node|secret|service|stack|swarm update) |swarm init,)))"
 )
 """Other commands, such as `shoal doctor` and `docker volume rm`, are meant for a certain host."""
+_SUDO: Final = re.compile(rf"\bsudo (?=(?:shoal|{'|'.join(ROOT_PROGRAMS)})\b)")
 
 
 def with_target(text: str) -> str:
-    """Adds `target_flag` to the commands in a message."""
-    if not target_flag and not docker_flag:
+    """Makes the commands in a message work as this user types them: adds `target_flag`, and removes a needless sudo."""
+    if not target_flag and not docker_flag and logins_as_root != {True}:
         return text
     return "\n".join(map(_add_target, text.split("\n")))
 
@@ -40,11 +48,17 @@ def with_target(text: str) -> str:
 def _add_target(line: str) -> str:
     if line.lstrip().startswith(LOG_PREFIX):
         return line
-    return _SWARM_COMMAND.sub(_with_flag, line)
+    own, marker, others = line.partition(FOR_ADMINISTRATOR)  # who has another name for the swarm
+    own = _SWARM_COMMAND.sub(_with_flag, own)
+    return (_SUDO.sub("", own) if logins_as_root == {True} else own) + marker + others
 
 
 def _with_flag(match: re.Match[str]) -> str:
     return shlex.join([match[0], *(docker_flag if match[0] == "docker" else target_flag)])
+
+
+def note_local_login() -> None:
+    logins_as_root.add(os.geteuid() == 0 and "SUDO_USER" not in os.environ)
 
 
 def make_printable(text: str) -> str:
@@ -74,6 +88,11 @@ def print_line(line: str) -> None:
     write(sys.stdout, f"{make_printable(line)}\n")
 
 
+def print_message(line: str) -> None:
+    """For Shoal's own words, which may name a command."""
+    print_line(with_target(line))
+
+
 def note(line: str, *, is_verbatim: bool = False) -> None:
     """To standard error, so that it is no part of a result. `is_verbatim`: it is a user's text, and no advice."""
     write(sys.stderr, f"{make_printable(line if is_verbatim else with_target(line))}\n")
@@ -99,6 +118,25 @@ def format_table(rows: Sequence[Sequence[str]]) -> str:
     cells = [[make_printable(cell) or "-" for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
     return "\n".join("  ".join(map(str.ljust, row, widths, strict=True)).rstrip() for row in cells)
+
+
+def format_narrow_table(rows: Sequence[Sequence[str]], movable: Sequence[str]) -> str:
+    """As `format_table`. Until it fits `TABLE_WIDTH`, the columns with the titles `movable` leave it in this order, and
+    their cells follow their rows."""
+    titles, moved = rows[0], list[int]()
+    candidates = [titles.index(title) for title in movable if title in titles]
+    while True:
+        lines = format_table([[cell for at, cell in enumerate(row) if at not in moved] for row in rows]).split("\n")
+        if len(moved) == len(candidates) or max(map(len, lines)) <= TABLE_WIDTH:
+            break
+        moved.append(candidates[len(moved)])
+    for number, row in enumerate(rows[1:], 1):
+        for at in sorted(moved):
+            if row[at]:
+                text = f"{titles[at].lower()}: {make_printable(row[at])}"
+                parts = textwrap.wrap(text, TABLE_WIDTH - 4, break_long_words=False, break_on_hyphens=False)
+                lines[number] += "".join(f"\n    {part}" for part in parts)
+    return "\n".join(lines)
 
 
 def as_json(value: object) -> str:

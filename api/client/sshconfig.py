@@ -34,6 +34,11 @@ def _read(program: str, destination: Sequence[str]) -> Settings:
     return settings
 
 
+def find_host_name(host: str) -> str:
+    """The host's real name, if `host` is an alias."""
+    return _read("ssh", ["--", host]).get("hostname", [host])[0]
+
+
 def find_shared_control(program: str, destination: Sequence[str]) -> list[str] | None:
     """The options with which ssh uses the configured `ControlPath`. None if no master runs there and none would stay:
     without `ControlPersist`, the first request's end would cut off the others."""

@@ -9,6 +9,8 @@ from api.types.objects import Meta
 
 CONFIG_ID: Final = "http"
 """The id of the only `HttpConfig`."""
+SET_PUBLIC_CA: Final = "shoal http set --acme-directory https://acme-v02.api.letsencrypt.org/directory --accept-terms"
+"""The command that chooses Let's Encrypt."""
 WAIT_S: Final = 75
 """How long a request waits for a task."""
 HOLD_S: Final = 120
@@ -273,7 +275,9 @@ class RouteReport(Api, kw_only=True):
     errors: int
     """Responses with a status of 500 or above."""
     unavailable: str = ""
-    """Why requests get a 503."""
+    """Why requests get a 503, or wait."""
+    holds_requests: bool = False
+    """They wait in the proxy for the next task."""
     options: list[str] = []
     """The names of those in effect for the main route, such as `basic-auth`."""
     named_routes: list[NamedRouteReport] = []

@@ -137,6 +137,10 @@ class ServiceReport(Api, kw_only=True):
     """Empty unless `shoal stop` has stopped it."""
     old_tasks: int = 0
     """How many tasks still run on ready nodes, although they are being stopped or replaced."""
+    stack: str = ""
+    commits: list[str] = []
+    """Those that its tasks run: several during an update. "" is an unknown one, as after `docker service update
+    --image`. There is none unless `shoal deploy` has recorded commits for its stack."""
 
 
 class PlannedChange(Api, kw_only=True):

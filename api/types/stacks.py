@@ -158,12 +158,20 @@ class StackRevision(Record, frozen=True, kw_only=True):
     builds: dict[str, dict[str, str]] = {}
     """By the ID of each image that a deployment has built for these services, a digest of each build argument."""
     other_commits: dict[str, str] = {}
-    """By service, its commit if that is not `commit`, as after a deployment of only some services."""
+    """By service, its commit if that is not `commit`, as after a deployment of only some services. Empty if it is
+    unknown."""
     pending: PendingVerdict | None = None
     """None if it has a result, or if the leader would not give its verdict."""
     judged_by_leader: bool = False
     failed_canaries: list[str] = []
     """The services whose canary, or its promotion, the managers have rolled back after the deployment had ended."""
+    removed_stopped: list[str] = []
+    """The services that it was to remove, and that were stopped."""
+    is_unreleased: bool = False
+    """Its client has neither reported a result nor released the lock, as it does when a user cancels it."""
+
+    def commit_of(self, service: str) -> str:
+        return self.other_commits.get(service, self.commit)
 
 
 class LockBody(Api, kw_only=True):
@@ -278,6 +286,8 @@ class StackHistory(Api, kw_only=True):
     """The latest `StackRevision.warnings`."""
     variables: list[SetVariable] | None = None
     """The latest `StackRevision.variables`."""
+    commits: dict[str, list[str]] = {}
+    """By service, `ServiceReport.commits`. Without the jobs that run only once, because no rollback changes them."""
     has_values: bool = False
     """The swarm stores the stack's values."""
     builds: dict[str, dict[str, str]] = {}

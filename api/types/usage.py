@@ -68,6 +68,8 @@ class ProxyUsage(Record, frozen=True, kw_only=True):
     """By service id, since the start of the proxy's process."""
     task_errors: dict[str, int] = {}
     """See `RouteReport`."""
+    holding: list[str] = []
+    """The ids of the services whose requests now wait for a task."""
 
 
 class BackgroundProblem(Record, frozen=True, kw_only=True):

@@ -68,7 +68,7 @@ def end_containers(config: Config, *, dry_run: bool = False) -> None:
         except Unreachable:
             if containers_run(config):
                 raise Conflict(
-                    "containers are running, but shoald is not: start it with shoal install, and try again"
+                    "containers are running, but shoald is not: start it with sudo shoal install, and try again"
                 ) from None
             return
         if about.swarm.local_node_state != "inactive":

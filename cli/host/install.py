@@ -28,7 +28,7 @@ DOCKER_SOCKET = Path(hostsocket.DOCKER_SOCKET)
 DROP_IN = Path(hostsocket.SOCKET_DROP_IN)
 SYSCTL_FILE = Path("/run/sysctl.d/zz-shoal.conf")
 """The service writes it."""
-GET_DOCKER = "apt install docker-cli || apt install docker.io    # Debian 12 has no docker-cli"
+GET_DOCKER = "sudo apt install docker-cli || sudo apt install docker.io    # Debian 12 has no docker-cli"
 GROUP = "docker"
 """Members may use the socket. The group is dockerd's: users of one engine may use the other."""
 
@@ -163,7 +163,7 @@ def _need_programs(runtime: str) -> None:
     except Internal:
         missing.append("libnftables1")
     if missing:
-        raise Unavailable(f"containers need what is not installed here: apt install {' '.join(missing)}")
+        raise Unavailable(f"containers need what is not installed here: sudo apt install {' '.join(missing)}")
 
 
 def _has_docker_socket() -> bool:
@@ -187,7 +187,8 @@ def _need_free(path: Path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         if not ours and probe.connect_ex(str(path)) == 0:
             raise Conflict(
-                f"another engine answers on {path}; to stop it: systemctl disable --now docker.socket docker.service"
+                f"another engine answers on {path}; to stop it: "
+                "sudo systemctl disable --now docker.socket docker.service"
             )
 
 
@@ -198,7 +199,7 @@ def _need_no_dockerd() -> None:
         shown = subprocess.run(command, capture_output=True, text=True, check=False).stdout.split()
         if f"Id={own}" not in shown and {"ActiveState=active", "ActiveState=activating"} & set(shown):
             raise Conflict(
-                f"cannot replace Docker: {alias} is running. Stop it: systemctl disable --now docker.socket "
+                f"cannot replace Docker: {alias} is running. Stop it: sudo systemctl disable --now docker.socket "
                 "docker.service"
             )
 

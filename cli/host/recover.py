@@ -62,8 +62,8 @@ def describe(losses: Losses) -> Iterator[str]:
         state = "running" if unknown.running else "not running"
         yield f"container {unknown.id} has no record: {state}, wrote {unknown.bytes} bytes, {unknown.path}"
     if losses.unknown:
-        yield "Remove them with: shoal recover --remove ID, or --remove-all"
+        yield "Remove them with: sudo shoal recover --remove ID, or --remove-all"
     elif all(rebuilt.whole for rebuilt in losses.rebuilt):
         yield "No missing records or unknown containers."
     else:
-        yield "No unknown containers. If nothing is missing, run shoal recover --remove-all"
+        yield "No unknown containers. If nothing is missing, run sudo shoal recover --remove-all"

@@ -20,13 +20,13 @@ def check() -> None:
     ours = MARKER.exists() and data.is_symlink()
     if not ours and (data.is_symlink() or data.is_mount() or not has_no_files(data)):
         raise Conflict(
-            f"cannot replace Docker: {DATA} holds dockerd's data. Import it with `shoal install` and "
-            f"`shoal import-docker` if you need it, then move it away: mv {DATA} {DATA}.old"
+            f"cannot replace Docker: {DATA} holds dockerd's data. Import it with `sudo shoal install` and "
+            f"`sudo shoal import-docker` if you need it, then move it away: mv {DATA} {DATA}.old"
         )
     for alias in ALIASES:
         path = UNITS / alias
         if os.path.lexists(path) and not _is_ours(path):
-            raise Conflict(f"cannot replace Docker: {path} exists. Move it away, or: systemctl unmask {alias}")
+            raise Conflict(f"cannot replace Docker: {path} exists. Move it away, or: sudo systemctl unmask {alias}")
         for drop_in in sorted(UNITS.glob(f"{alias}.d/*.conf")):
             if re.search(r"^\s*(ExecStart|ListenStream)\s*=", drop_in.read_text(errors="replace"), re.MULTILINE):
                 raise Conflict(

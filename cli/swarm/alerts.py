@@ -235,7 +235,7 @@ def _format_receivers(report: AlertsReport) -> Iterator[str]:
     if rows:
         yield output.format_table([("RECEIVER", "TYPE", "OPEN", "QUEUED", "LAST DELIVERY", "ERROR"), *rows])
     else:
-        yield "Nobody is told of faults: add a receiver with shoal alerts add"
+        yield "Nobody is told of faults: add a receiver with shoal alerts add NAME URL"
 
 
 def _format_silences(report: AlertsReport) -> Iterator[str]:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from api.client.responses import decode
 from api.errors import InvalidArgument, NotSupported
-from api.types.httpproxy import HttpReport, HttpSettingsChange, InternalCa
+from api.types.httpproxy import SET_PUBLIC_CA, HttpReport, HttpSettingsChange, InternalCa
 from cli import output
 from cli.output import make_printable
 from cli.parser import Parser
@@ -117,7 +117,7 @@ def _format_report(report: HttpReport) -> Iterator[str]:
     if not report.access_log:
         yield "Log:      off"
     if not report.acme_directory:
-        yield "ACME:     no directory; choose one with shoal http set --acme-directory URL --accept-terms"
+        yield f"ACME:     no directory. For Let's Encrypt, run {SET_PUBLIC_CA}"
     elif not report.acme_terms_accepted:
         hint = "accept its terms of service with shoal http set --accept-terms"
         yield f"ACME:     {report.acme_directory}; {hint}"

@@ -8,6 +8,7 @@ import re
 import sys
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -43,14 +44,21 @@ class Line(NamedTuple):
 def _build_parser() -> Parser:
     parser = Parser(
         "logs",
-        "Print the logs of all tasks of a stack or service, from all nodes, in the order of time. With --since or "
-        "--grep, and for a removed stack or service, also the logs that nodes have kept of removed tasks.",
-        ["", "shop --since 1h", "shop_web -f --tail 10", "shop --grep '(?i)error|timeout' -t", "shop --access"],
+        "Print the logs of all tasks of a stack or service, from all nodes, in the order of time. With --since, "
+        "--until or --grep, and for a removed stack or service, also the logs that nodes have kept of removed tasks.",
+        [
+            "",
+            "shop --since 1h --until 30m",
+            "shop_web -f --tail 10",
+            "shop --grep '(?i)error|timeout' -t",
+            "shop --access",
+        ],
     )
     add = parser.add_argument
     add("name", nargs="?", metavar=f"{STACK}|{SERVICE}", help="default: the stack of this directory's Compose file")
     add("-f", "--follow", action="store_true", help="also print new lines, until Ctrl-C")
     add("--since", metavar="TIME", help="a duration such as 90m or 2d, or a time such as 2026-01-31T14:00:00Z")
+    add("--until", metavar="TIME", help="only lines before this time, written as for --since")
     add("--grep", metavar="PATTERN", help="only lines that match this regular expression")
     add("-n", "--tail", type=int, metavar="LINES", help="only the last lines of each task, before --grep")
     add("--slot", type=int, metavar="NUMBER", help="only the lines of this replica of each service")
@@ -65,8 +73,11 @@ def main(words: Sequence[str]) -> str:
     """Raises Unavailable, after the other lines, if some logs are missing."""
     args = _build_parser().parse(words)
     since, pattern = since_of(args.since, time.time_ns()), pattern_of(args.grep)
+    args.until = _parse_until(args, since)
     if args.json and not args.access:
         raise InvalidArgument("--json needs --access")
+    if args.tail is not None and args.tail < 0 and args.until is not None:
+        raise InvalidArgument("--tail needs a number from 0")
     if args.slot is not None and (args.access or args.slot < 1):
         raise InvalidArgument("--slot needs a number from 1, and does not work with --access")
     with connect(args, changes=False) as client:
@@ -85,12 +96,24 @@ def main(words: Sequence[str]) -> str:
                 follow=args.follow,
                 tail=args.tail,
                 since=_format_seconds(since),
+                until_ns=args.until,
                 pattern=pattern,
                 as_json=args.json,
             )
         else:
             _print_logs(client, services, args, since, pattern)
     return ""
+
+
+def _parse_until(args: argparse.Namespace, since: int) -> int | None:
+    if args.until is None:
+        return None
+    if args.follow:
+        raise InvalidArgument("use either --follow or --until, not both")
+    until = since_of(args.until, time.time_ns(), "--until")
+    if until <= since:
+        raise InvalidArgument(f"--until {args.until} is not later than --since {args.since or '1970-01-01'}")
+    return until
 
 
 def _format_seconds(moment: int) -> str:
@@ -115,14 +138,20 @@ class _Found(NamedTuple):
 
 def _search_logs(client: Client, args: argparse.Namespace, since: int, **selection: object) -> _Found:
     result = _Found([], set(), [])
-    query = {"since": _format_seconds(since), "tail": args.tail, "grep": args.grep, **selection}
+    # The nodes count from the end of a log, so with --until the last lines are chosen here.
+    tail = args.tail if args.until is None else None
+    query = {"since": _format_seconds(since), "tail": tail, "grep": args.grep, **selection}
+    by_task: dict[str, deque[Line]] = {}
     for lines in client.stream_lines("/swarm/logs/search", **query):
         for message in (decode(line, LogSearchMessage) for line in lines):
             source = f"{message.task}@{message.node}"
-            result.lines.extend(Line(_parse_line_time(line.time), source, line.text.encode()) for line in message.lines)
+            found = (Line(_parse_line_time(line.time), source, line.text.encode()) for line in message.lines)
+            kept = by_task.setdefault(message.task_id, deque(maxlen=None if args.until is None else args.tail))
+            kept.extend(line for line in found if args.until is None or line.time < args.until)
             result.tasks.update([message.task_id] if message.task_id else [])
             if message.missing:
                 result.missing.append(f"node {message.node}: {message.missing}")
+    result.lines.extend(line for kept in by_task.values() for line in kept)
     return result
 
 
@@ -158,7 +187,7 @@ def _print_logs(
     pattern: re.Pattern[str] | None,
 ) -> None:
     printer, result = _Printer(timestamps=args.timestamps, slot=args.slot), None
-    if args.since is not None or args.grep is not None:
+    if args.since is not None or args.until is not None or args.grep is not None:
         stack = args.name if (services[0].spec.get("Labels") or {}).get(STACK_LABEL) == args.name else ""
         stack = "" if any(service.spec["Name"] == args.name for service in services) else stack
         wanted = ",".join(str(service.spec["Name"]) for service in services)

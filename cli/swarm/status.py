@@ -10,7 +10,8 @@ from typing import Final
 from api.client.client import Client
 from api.client.responses import decode
 from api.errors import ShoalError
-from api.types.httpproxy import CertificateReport, NamedRouteReport, RouteReport
+from api.rules.wording.commits import describe_mixture, format_commits
+from api.types.httpproxy import WAIT_S, CertificateReport, NamedRouteReport, RouteReport
 from api.types.overview import FAULT, Problem, ProblemEntry, flatten_problems
 from api.types.servicestatus import HomeReport, ServiceReport, WaitReport
 from api.types.site import SiteReport
@@ -23,8 +24,9 @@ from cli.swarm.common.services import services_of_stack
 from cli.swarm.site import protection
 from cli.swarm.site.backup import warn_about
 
-NOTE_MAX: Final = 100
+NOTE_MAX: Final = 90
 """Characters of a reason in the table; the details of a service have all of it."""
+_MOVABLE: Final = ("NOTE", "URL", "NEXT RUN", "CANARY", "HOME NODES", "SCALING", "ROLLOUT", "COMMIT")
 _LEAVES: Final = {"drain": "drain", "constraint": "constraint", "rebalance": "rebalancing", "node-down": "node down"}
 
 
@@ -62,6 +64,8 @@ def main(words: Sequence[str]) -> str:
         reports = [report for report in reports if report.id in stack]
     if args.json:
         return output.as_json(reports if stack else content)
+    if stack or name is None:
+        output.warn(*describe_mixtures(reports))
     return format_table(reports) if stack or name is None else format_details(reports[0])
 
 
@@ -92,9 +96,10 @@ def _print_problems(problems: Sequence[Problem], name: str | None, stack: Collec
         is_own = check.startswith("deployment") and subject == name
         if name is None or is_own or any(entry.id in stack for entry in flatten_problems([problem])):
             report = output.report_fault if problem.severity == FAULT else output.warn
-            report(_describe_problem(problem))
-            for consequence in problem.consequences:
-                report(f"as a result, {_describe_problem(consequence)}")
+            first, *rest = describe_problem(problem)
+            report(first)
+            for line in rest:
+                output.note(line)
         elif problem.severity == FAULT:
             others += 1
     if others and stack:
@@ -102,9 +107,16 @@ def _print_problems(problems: Sequence[Problem], name: str | None, stack: Collec
         output.warn(f"the swarm has {faults}: see shoal status --all")
 
 
-def _describe_problem(problem: ProblemEntry) -> str:
-    text = f"{problem.what}: {problem.why}" if problem.why else problem.what
-    return f"{text}. Hint: {problem.hint}" if problem.hint else text
+def describe_problem(problem: Problem) -> list[str]:
+    """As in an alert: the effects stand below their cause, whose hint is the one to follow."""
+    if not problem.consequences:
+        return [_format_entry(problem) + (f". Hint: {problem.hint}" if problem.hint else "")]
+    effects = [f"  - {_format_entry(entry)}" for entry in problem.consequences]
+    return [_format_entry(problem), *effects, *([f"  Hint: {problem.hint}"] if problem.hint else [])]
+
+
+def _format_entry(problem: ProblemEntry) -> str:
+    return f"{problem.what}: {problem.why}" if problem.why else problem.what
 
 
 def _note_protection(client: Client) -> None:
@@ -127,7 +139,16 @@ def format_table(reports: Sequence[ServiceReport]) -> str:
         return "the swarm has no services"
     columns = [[title, *(make_printable(cell(report)) for report in reports)] for title, cell in COLUMNS]
     columns = [column for column in columns if any(column[1:])]
-    return output.format_table(list(zip(*columns, strict=True)))
+    return output.format_narrow_table(list(zip(*columns, strict=True)), _MOVABLE)
+
+
+def describe_mixtures(reports: Sequence[ServiceReport]) -> list[str]:
+    """A sentence for each stack whose services run different commits."""
+    stacks: dict[str, dict[str, list[str]]] = {}
+    for report in reports:
+        if not report.mode.endswith("job") or report.schedule is not None:  # no rollback changes a migration
+            stacks.setdefault(report.stack, {})[report.name] = report.commits
+    return list(filter(None, (describe_mixture(stack, commits) for stack, commits in sorted(stacks.items()))))
 
 
 def _canary_cell(report: ServiceReport) -> str:
@@ -175,6 +196,7 @@ COLUMNS: Final[Sequence[tuple[str, Callable[[ServiceReport], str]]]] = (
     ("NAME", lambda report: report.name),
     ("MODE", lambda report: report.mode),
     ("TASKS", _tasks_cell),
+    ("COMMIT", lambda report: format_commits(report.commits)),
     ("ROLLOUT", lambda report: report.rollout.state if report.rollout else ""),
     ("CANARY", _canary_cell),
     ("NEXT RUN", lambda report: format_time(report.schedule.next_run) or "none" if report.schedule else ""),
@@ -261,7 +283,8 @@ def route_lines(route: RouteReport | None) -> Iterator[str]:
             )
         yield f"{route.requests} requests, {route.errors} with status 5xx"
         if route.unavailable:
-            yield f"requests get a 503: {route.unavailable}"
+            effect = f"wait up to {WAIT_S} s for a task" if route.holds_requests else "get a 503"
+            yield f"requests {effect}: {route.unavailable}"
 
 
 def _format_route(route: RouteReport | NamedRouteReport) -> str:
@@ -317,6 +340,7 @@ def _format_problems(report: ServiceReport) -> Iterator[str]:
 
 SECTIONS: Final[Sequence[tuple[str, Callable[[ServiceReport], Iterator[str]]]]] = (
     ("Service", _format_service),
+    ("Commit", lambda report: (format_commits([commit]) for commit in report.commits)),
     ("Rollout", _format_rollout),
     ("Canary", _format_canary),
     ("Schedule", _format_schedule),

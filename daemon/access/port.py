@@ -17,6 +17,7 @@ from api.types.access import ACCESS_PORT, NO_LEADER, ApiClient, ClientAuthority
 from api.types.ca import RootCA
 from api.types.objects import Node
 from base import pem
+from base.hints import FOR_ADMINISTRATOR
 from base.supervise import run_alongside
 
 if TYPE_CHECKING:
@@ -93,7 +94,7 @@ class AccessPort:
         if client is None:
             return REVOKED
         if client.suspended_expiry:
-            return f"{SUSPENDED}. An administrator can run: shoal access resume {client.id}"
+            return f"{SUSPENDED}. {FOR_ADMINISTRATOR}shoal access resume {client.id}"
         if client.expires_at <= time.time_ns():
             return EXPIRED
         return NO_LEADER if self._is_cut_off else ""
@@ -161,7 +162,7 @@ class AccessPort:
                 log.warning("%s", failure)
             self._failure = failure
         else:
-            log.info("listening for clients of shoal access port=%d", ACCESS_PORT)
+            log.info("listening for clients with a certificate port=%d", ACCESS_PORT)
             self._failure = ""
 
     def _close(self) -> None:

@@ -304,7 +304,7 @@ FOREIGN: tuple[Foreign, ...] = (
     Builder("builder", "only its gc section has an effect", "object"),
     Foreign("raw-logs", "logs always have full timestamps and no colors", "switch"),
     Foreign("network-control-plane-mtu", "the control plane uses TCP", "number"),
-    Foreign("network-diagnostic-port", "use shoal debug network-check", "number"),
+    Foreign("network-diagnostic-port", "use sudo shoal debug network-check", "number"),
     Foreign("swarm-raft-heartbeat-tick", "docker swarm update sets it for the whole swarm", "number"),
     Foreign("swarm-raft-election-tick", "docker swarm update sets it for the whole swarm", "number"),
     Foreign("allow-nondistributable-artifacts", "non-distributable layers are never pushed", "list", harmless=([],)),

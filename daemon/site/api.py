@@ -139,7 +139,7 @@ class SiteApi:
         if is_replaced or backup.check_error or not has_good_backup:
             raise Conflict("the site needs a good backup by this swarm first: run shoal site backup --check")
         if held := report(view).held:
-            raise Conflict(f"the restore of {', '.join(held)} is not complete: run shoal site restore again")
+            raise Conflict(f"the restore of {', '.join(held)} is not complete: repeat your shoal site restore command")
         restore = view.site_restore()
         kept = snapshots.find_irreplaceable(of_volumes, body.swarm, cluster.id, restore.restored if restore else {})
         states = [snapshot.id for snapshot in listed if snapshot.owner == body.swarm]

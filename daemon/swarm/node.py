@@ -76,7 +76,8 @@ REJOINS = (
 )
 ALONE = (
     "No other manager has this log. Put the file back and restart shoald; or stop shoald, move its swarm directory "
-    "away and restore a backup with `shoal restore`. If the file is intact but older, `docker swarm init "
+    "away and restore a backup with sudo shoal restore FILE --key-file KEY. "
+    "If the file is intact but older, `docker swarm init "
     "--force-new-cluster` continues with what is in it."
 )
 NOT_READY = (

@@ -10,7 +10,7 @@ _VARIABLES: Final = (
 )
 _REPLACEMENTS: Final = {
     r"^Set each variable, or pass --env-file.*": _VARIABLES,
-    r"^(Store each variable with shoal env set)\. To go on.*": r"\1, or write its value into the file",
+    r"^(Store each variable with shoal env set NAME)\. To go on.*": r"\1, or write its value into the file",
     r"(required variable \w+ is missing a value.*)": rf"\1\n{_VARIABLES}",
     r"(env file .* not found): stat .*": (
         rf"\1\nA pasted file cannot read other files. Write the variables under environment, {_OR_DEPLOY}"

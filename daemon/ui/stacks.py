@@ -103,7 +103,7 @@ class Stacks:
         if history.revisions or any(LOCATION_LABEL in spec.labels for spec in history.present):
             raise Conflict(
                 f"{name} was deployed with shoal deploy, which cannot run here: {WITHOUT_COMPOSE}. Install it "
-                "(Debian 13: apt install docker-compose), or run shoal deploy in the project's directory. "
+                "(Debian 13: sudo apt install docker-compose), or run shoal deploy in the project's directory. "
                 "docker stack deploy would not keep services with their data"
             )
         return WITHOUT_COMPOSE

@@ -20,7 +20,7 @@ def expiry_problems(view: View, now: int) -> Iterator[Problem]:
         problem = swarm_problem(
             "client-certificate",
             f"the client certificate {client.id} {verb} on {rfc3339nano(client.expires_at)[:10]}",
-            hint=f"issue another with shoal access add, and then run shoal access revoke {client.id}",
+            hint=f"issue another with shoal access add NAME, and then run shoal access revoke {client.id}",
             part=client.id,
         )
         # A certificate for a few days is meant to end, so it causes no alert.

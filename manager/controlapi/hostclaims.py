@@ -9,6 +9,7 @@ from api.rules.labels.httplabels import hosts_of
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
+from base.hints import FOR_ADMINISTRATOR
 from manager.store.view import View
 from manager.updates.revisions import needed_specs
 
@@ -36,8 +37,9 @@ def check_hosts(view: View, spec: ServiceSpec, before: Service | None) -> None:
                 if _has_only_pattern(scope, host):
                     raise Conflict(
                         f"host name {host} is already in use by service '{other.spec.name}' or its previous spec. "
-                        f"Take it from that service, and restart the service. To let the certificate {scope.client} "
-                        f"take any request for it, run: shoal access allow {scope.client} shared-host:{host}"
+                        f"Take it from that service, and restart the service. Or let the certificate {scope.client} "
+                        f"take any request for it. "
+                        f"{FOR_ADMINISTRATOR}shoal access allow {scope.client} shared-host:{host}"
                     )
 
 

@@ -11,7 +11,9 @@ import msgspec
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
 from api.rules.labels.origin import keep_origin
 from api.types.ca import JoinTokens
+from api.types.labels import STACK_LABEL
 from api.types.objects import Cluster, Node, NodeState, Service, SwarmNetwork
+from api.types.stacks import StackLock, StackRevision
 from api.types.swarm import ServiceSpec
 from base.ids import swarm_id
 from ca.tokens import parse_token
@@ -94,6 +96,8 @@ class Mutations:
             service = Service(id=swarm_id(), spec=resolved_spec, registry_auth=operation.auth)
             service = revisions.prepare_new_service(batch.view, service, batch.now)
             service = records.admit_service(batch.view, None, service, operation.command)
+            if _was_stopped_before_removal(batch, spec):
+                service = suspension.stop_service(service, batch.now)
             batch.put(hostnames.with_unique_hostname(batch.view, service))
             return service.id
 
@@ -302,3 +306,12 @@ def _check_service_version(service: Service, named: int) -> None:
 def _check_version(current: int, named: int) -> None:
     if current != named:
         raise OutOfSequence("update out of sequence")
+
+
+def _was_stopped_before_removal(batch: Batch, spec: ServiceSpec) -> bool:
+    """Whether a failed deployment is restoring a stopped service that it has removed. No task of it may start."""
+    lock = batch.view.get(StackLock, spec.labels.get(STACK_LABEL, ""))
+    if lock is None or not lock.is_live(batch.now):
+        return False
+    revision = batch.view.get(StackRevision, f"{lock.id}/{lock.revision}")
+    return revision is not None and spec.name in revision.removed_stopped

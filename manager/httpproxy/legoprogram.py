@@ -20,7 +20,7 @@ MEMORY: Final = "/dev/shm"
 HELP_S: Final = 10.0
 POLL_S: Final = 0.5
 INSTALL: Final = "Put a release from https://github.com/go-acme/lego/releases into /usr/local/bin on every manager"
-MISSING: Final = f"lego is not installed. {INSTALL}, or for some providers: apt install lego"
+MISSING: Final = f"lego is not installed. {INSTALL}, or for some providers: sudo apt install lego"
 _PROVIDER_PACKAGES: Final = b"/providers/dns/"
 _SAFE_SETTINGS: Final = ("LEGO_DISABLE_CNAME_SUPPORT", "LEGO_EXPERIMENTAL_DNS_TCP_ONLY", "LEGO_DNS_TIMEOUT")
 

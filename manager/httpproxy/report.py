@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from api.rules.labels import httplabels, httppolicy
 from api.rules.labels.httplabels import INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels, dns_secret, is_acme
 from api.types.httpproxy import (
+    SET_PUBLIC_CA,
     CertificateReport,
     HttpCertificate,
     HttpConfig,
@@ -28,7 +29,6 @@ from manager.store.view import View
 
 EXPIRY_WARNING_NS: Final = 21 * 86400 * NS
 """For certificates in secrets, which the operator has to renew."""
-_SET_DIRECTORY: Final = "shoal http set --acme-directory URL --accept-terms"
 
 
 def swarm_report(view: View, usages: Mapping[str, NodeUsage], now: int) -> HttpReport:
@@ -71,6 +71,7 @@ def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], 
         requests=sum(count.requests for count in counts),
         errors=sum(count.errors for count in counts),
         unavailable=_why_unavailable(view, service, routes, usages),
+        holds_requests=any(service.id in proxy.holding for proxy in proxies) and not labels.policy.maintenance,
         refuses=bool(_describe_refused_connections(view, service, routes, usages)) and not labels.policy.maintenance,
         options=httppolicy.options_in_effect(labels.policy),
         named_routes=[
@@ -258,7 +259,8 @@ def _certificate_hint(config: HttpConfig, labels: HttpLabels, host: str, error: 
     if labels.tls == INTERNAL:
         return "the leader renews it: check that the swarm has one"
     if not config.acme.terms_accepted:
-        return f"choose a CA with {_SET_DIRECTORY}, or set the label {TLS}={INTERNAL}"
+        command = "shoal http set --accept-terms" if config.acme.directory else SET_PUBLIC_CA
+        return f"choose a CA with {command}, or set the label {TLS}={INTERNAL}"
     code = error.partition(":")[0]
     if code in _REFUSALS:
         fix = _REFUSALS[code]

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from api.rules.wording.taskerrors import Failure, failure_of
 from api.rules.wording.waits import cause_of_task
-from api.types.labels import SCHEDULE, VOLUMES
+from api.types.labels import SCHEDULE, STACK_LABEL, VOLUMES
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.servicestatus import (
     CanaryReport,
@@ -35,6 +35,7 @@ from manager.problems.rules import check_service, unprocessable_problem
 from manager.replication import members
 from manager.site.report import time_text
 from manager.spec import updatestatus
+from manager.stacks import commits
 from manager.startup.serving import find_awaited_nodes, is_serving
 from manager.startup.versions import has_version_served
 from manager.store.view import View
@@ -91,6 +92,8 @@ def _build_service_report(view: View, stored: Service, now: int) -> ServiceRepor
         crashed_tasks=[task.id for task in tasks if _has_crashed(service, task)],
         stopped_at=time_text(service.stopped_at),
         old_tasks=sum(_is_old_and_running(view, service, task) for task in tasks),
+        stack=service.spec.labels.get(STACK_LABEL, ""),
+        commits=commits.list_running(view, service),
     )
 
 
@@ -138,7 +141,7 @@ def _report_rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | 
 def _last_failure(tasks: Sequence[Task]) -> str:
     failed = [task for task in tasks if task.status.state in (TaskState.FAILED, TaskState.REJECTED)]
     last = max(failed, key=lambda task: task.status.timestamp, default=None)
-    return f"task {last.id}: {last.status.err}" if last is not None else ""
+    return f"{last.status.err} (task {last.id})" if last is not None else ""
 
 
 def _report_canary(service: Service, tasks: Sequence[Task]) -> CanaryReport | None:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from api.rules.labels import httplabels
+from api.rules.specs.versiondigest import version_digest
 from api.rules.wording.descriptions import hide_quotation
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service, SwarmNetwork
@@ -29,7 +30,11 @@ def deployment_problems(view: View, now: int) -> Iterator[Problem]:
         if last.result is not Result.RUNNING:
             yield _describe_failure(last)
         else:
-            yield from list(_check_removals(view, last, earlier)) or _check_completeness(last)
+            yield from (
+                list(_check_removals(view, last, earlier))
+                or list(_check_abandonment(view, last))
+                or _check_completeness(last)
+            )
 
 
 def _may_be_reported(revision: StackRevision) -> bool:
@@ -61,6 +66,26 @@ def _report_missing_check(last: StackRevision, now: int) -> Iterator[Problem]:
     what = f"The interrupted deployment of {last.stack} is not checked"
     hint = f"check the site, and deploy again or run shoal rollback {last.stack}"
     yield swarm_problem("deployment-unchecked", what, why, hint, part=last.stack)
+
+
+def _check_abandonment(view: View, last: StackRevision) -> Iterator[Problem]:
+    """Whoever cancels a deployment knows what it leaves. After a crash, nobody may."""
+    if not last.is_unreleased or last.pending is not None:
+        return
+    if last.judged_by_leader:
+        unsent = set(last.failure.not_deployed if last.failure is not None else ()) & set(last.planned)
+    else:  # a rollback, or a deployment with --detach
+        planned = {spec.name: version_digest(spec) for spec in last.services}
+        present = {spec.name: version_digest(spec) for spec in history.present_specs(view, last.stack)}
+        unsent = {name for name in last.planned if planned.get(name) != present.get(name)}
+    if not unsent or unsent == set(last.planned):
+        return
+    why = f"its client was lost, and revision {last.number} has not deployed {', '.join(sorted(unsent))}"
+    hint = f"deploy again, or run shoal rollback {last.stack}"
+    if last.rollback_to:
+        hint = f"run shoal rollback {last.stack} {last.rollback_to} again"
+    what = f"The {'rollback' if last.rollback_to else 'deployment'} of {last.stack} is half done"
+    yield swarm_problem("deployment-abandoned", what, why, hint, part=last.stack)
 
 
 def _check_completeness(last: StackRevision) -> Iterator[Problem]:

@@ -67,7 +67,7 @@ def _no_leader_problem(view: View, contacts: Contacts, here: str, at_risk: Colle
     elif not contacts.own:
         # The others have not been asked yet, and may have a quorum.
         why = f"if the other managers have none either, changes fail, {stopped}"
-        hint = f"run {DOCKER} node ls on the other managers, and shoal doctor on each"
+        hint = f"run {DOCKER} node ls on the other managers, and sudo shoal doctor on each"
     elif len(contacts.unreachable) > managers // 2:
         why = f"if those managers are down, {stopped}; if only {here} is cut off, the swarm goes on without it"
         hint = f"run {DOCKER} node ls on {lost}: if it works there, check the network of {here}; otherwise start them"
@@ -75,7 +75,7 @@ def _no_leader_problem(view: View, contacts: Contacts, here: str, at_risk: Colle
         # No group of managers that is out of sight can have a quorum.
         why = f"until a majority of the managers is back, changes fail, {stopped}"
         hint = (
-            "bring managers back, and run shoal doctor on each. Only if they are lost permanently: "
+            "bring managers back, and run sudo shoal doctor on each. Only if they are lost permanently: "
             f"{DOCKER} swarm init --force-new-cluster"
         )
     if is_autolock_on(view) and not contacts.led:

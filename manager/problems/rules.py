@@ -190,7 +190,7 @@ def _check_background_tasks(view: View, observations: Observations) -> Iterator[
     for node_id, usage in observations.usages.items():
         if not usage.background or (node := view.get(Node, node_id)) is None:
             continue
-        hint = f"see the log of {node.shown_name}: journalctl -u shoald"
+        hint = f"see the log of {node.shown_name}: sudo journalctl -u shoald"
         for problem in usage.background[:BACKGROUND_PROBLEMS_MAX]:
             why = problem.message[:MESSAGE_CHARACTERS_MAX]
             if node_id == observations.leader and (service := view.get(Service, problem.object_id)) is not None:
@@ -370,7 +370,7 @@ def _check_certificate(node: Node, now: int) -> Iterator[Problem]:
             node,
             f"The certificate of {node.shown_name} {when}, and was not renewed",
             "",
-            "see the cause in that node's log: journalctl -u shoald",
+            "see the cause in that node's log: sudo journalctl -u shoald",
         )
         yield problem if left > 0 else as_down(problem)
 

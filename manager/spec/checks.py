@@ -69,6 +69,7 @@ CHECKS: Final = HOST_CHECKS | {
     "deployment": Check("updates", FAULT, level=DOWN),
     "deployment-failed": Check("updates", FAULT),
     "deployment-unchecked": Check("updates", FAULT, 15),
+    "deployment-abandoned": Check("updates", FAULT, 15),
     "deployment-incomplete": Check("updates", WARNING),
     "update": Check("updates", FAULT),
     "update-stalled": Check("updates", FAULT),

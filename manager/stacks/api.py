@@ -25,7 +25,7 @@ from base.clock import rfc3339nano
 from manager import operations as ops
 from manager.controlapi.control import Leader
 from manager.isolation import list_isolated
-from manager.stacks import history, locks, outcome, takeover
+from manager.stacks import commits, history, locks, outcome, takeover
 from manager.store.store import Store
 
 TEXT_MAX: Final = 200
@@ -127,6 +127,7 @@ class StackApi:
         stack_history.isolated = sorted(spec.name for spec in isolated if spec.labels.get(STACK_LABEL) == stack)
         if not stack_history.has_values and not history.services_of(view, stack):
             stack_history.others_with_values = sorted(record.id for record in view.all(StackValues))
+        stack_history.commits = commits.list_by_service(view, stack)
         if specs:
             stack_history.present, stack_history.promoted = (
                 history.present_specs(view, stack),

@@ -43,14 +43,14 @@ def services_of(view: View, stack: str) -> list[Service]:
 def present_specs(view: View, stack: str) -> list[ServiceSpec]:
     """The stack's services, as a revision stores them."""
     specs = (service.spec for service in services_of(view, stack))
-    return [_with_network_names(view, spec) for spec in specs if ONE_OFF_LABEL not in spec.labels]
+    return [with_network_names(view, spec) for spec in specs if ONE_OFF_LABEL not in spec.labels]
 
 
 def promoted_specs(view: View, stack: str) -> list[ServiceSpec]:
     """As `present_specs`, for the services whose canary waits: the specs that their other tasks have. Ports and most
     labels apply to a whole service at once, so these are the present ones."""
     waiting = [service for service in services_of(view, stack) if canary.promoted_spec(service) is not None]
-    return [_with_network_names(view, canary.as_promoted(service).spec) for service in waiting]
+    return [with_network_names(view, canary.as_promoted(service).spec) for service in waiting]
 
 
 def taken_hosts(view: View, services: Sequence[Service], revision: StackRevision) -> list[str]:
@@ -122,11 +122,11 @@ def _is_promoted(view: View, recorded: ServiceSpec) -> bool:
 
 
 def _has_template_of(view: View, recorded: ServiceSpec, stored: ServiceSpec) -> bool:
-    named = _with_network_names(view, stored)
+    named = with_network_names(view, stored)
     return specs_equal(_without_scale(named).task_template, _without_scale(recorded).task_template)
 
 
-def _with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:
+def with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:
     attachments = []
     for attachment in spec.task_template.networks:
         network = view.get(SwarmNetwork, attachment.target)

@@ -21,7 +21,7 @@ from manager.data import records
 from manager.data.plan import admit
 from manager.spec import updatestatus
 from manager.spec.versionkey import initial_key
-from manager.stacks import history, locks, sources, takeover
+from manager.stacks import commits, history, locks, sources, takeover
 from manager.stacks.values import revisions as value_revisions
 from manager.stacks.values import uses as value_uses
 from manager.store.store import Batch, Store
@@ -68,8 +68,12 @@ def _lock_stack(operation: ops.LockStack, batch: Batch) -> None:
 
 def _unlock_stack(operation: ops.UnlockStack, batch: Batch) -> None:
     lock = batch.view.get(StackLock, operation.stack)
-    if lock is not None and lock.token == operation.token:
-        batch.delete(lock)
+    if lock is None or lock.token != operation.token:
+        return
+    batch.delete(lock)
+    for revision in history.revisions_of_stack(batch.view, operation.stack)[-1:]:
+        if revision.is_unreleased and revision.number == lock.revision and not lock.is_leaders:
+            batch.put(replace(revision, is_unreleased=False))
 
 
 def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
@@ -86,7 +90,7 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     added = []
     if history.is_unrecorded(present, revisions):
         new_revision = history.with_services(history.new_revision(stack, number, now, Result.FOUND), present)
-        new_revision = replace(new_revision, other_commits=sources.list_found_commits(new_revision, revisions))
+        new_revision = replace(new_revision, other_commits=commits.of_found(new_revision, revisions))
         if values is not None:
             new_revision = replace(new_revision, uses=value_uses.of_present(values, revisions, present))
         added.append(replace(new_revision, unpromoted=history.waiting_canaries(batch.view, stack)))
@@ -100,10 +104,13 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     revision = replace(revision, worked=operation.worked, origin=operation.origin)
     revision = replace(revision, statuses=operation.statuses, http_ports=operation.http_ports)
     revision = replace(revision, builds=sources.list_builds(revision, revisions, operation))
-    revision = replace(revision, other_commits=sources.list_other_commits(revision, revisions, operation))
+    revision = replace(revision, other_commits=commits.of_new(revision, revisions, present, operation))
     if values is not None:
         revision = replace(revision, uses=value_revisions.uses_of_new(values, revisions, present, operation))
     revision = replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to)
+    revision = replace(
+        revision, is_unreleased=True, removed_stopped=sorted({*operation.stopped} & {*operation.removed})
+    )
     accepting = [name for name, record in admission.records.items() if record.accepted is not None]
     added.append(takeover.with_pending_verdict(batch.view, revision, operation, accepting, now))
     # After this deployment, the services no longer show which earlier canaries were promoted. A revision that does not
@@ -231,7 +238,9 @@ def _finish_revision(operation: ops.FinishRevision, batch: Batch) -> int:
     if operation.result in (Result.RUNNING, Result.INTERRUPTED):
         batch.put(_without_result(revision, operation, lock))
         return revision.number
-    revision = replace(revision, result=operation.result, pending=None, judged_by_leader=lock.is_leaders)
+    revision = replace(
+        revision, result=operation.result, pending=None, judged_by_leader=lock.is_leaders, is_unreleased=False
+    )
     broken = {} if operation.result.is_good else operation.addresses
     revision = replace(revision, worked={name: owner for name, owner in revision.worked.items() if name in broken})
     revision = replace(revision, statuses={name: code for name, code in revision.statuses.items() if name in broken})
@@ -253,7 +262,9 @@ def _finish_revision(operation: ops.FinishRevision, batch: Batch) -> int:
         revision = replace(revision, unpromoted=unpromoted, warnings=operation.warnings, variables=operation.variables)
         if earlier and earlier[-1].result.is_good and history.is_same_release(earlier[-1].services, revision.services):
             batch.delete(revision)  # the deployment has changed nothing
-            if (updated := _with_facts_of_file(earlier[-1], revision)) != earlier[-1]:
+            if (updated := _with_facts_of_file(commits.with_commits_of(earlier[-1], revision), revision)) != earlier[
+                -1
+            ]:
                 batch.put(updated)
             values = batch.view.get(StackValues, operation.stack)
             if values is not None and (kept := value_revisions.without_revision(values, revision)) != values:

@@ -220,7 +220,7 @@ def _find_transfer_problems(view: View, volume_set: VolumeSet) -> Iterator[Findi
             "",
             what,
             volume_set.blocked,
-            "fix the cause, then wait for the retry or run shoal volume move",
+            "fix the cause, then wait for the retry or run shoal volume move SERVICE",
         )
 
 
@@ -280,10 +280,10 @@ def _refresh_hint(view: View, volume_set: VolumeSet, state: Standby) -> str:
     if not state.target:
         return (
             "provide another node that can run the service: docker node update --availability active NODE ends a "
-            "drain, and shoal node add adds a node"
+            "drain, and shoal node add USER@HOST adds a node"
         )
     nodes = f"{view.node_name(state.target)} and {view.node_name(volume_set.node_id)}"
-    return f"run shoal doctor on {nodes}, and correct what it finds; the copy is retried automatically"
+    return f"run sudo shoal doctor on {nodes}, and correct what it finds; the copy is retried automatically"
 
 
 def _has_usable_standby(view: View, volume_set: VolumeSet) -> bool:

@@ -287,5 +287,5 @@ def _require_extra_backups(view: View, node_id: str) -> None:
     if node is not None and not node.has_level(EXTRA_BACKUP_LEVEL):
         raise Conflict(
             f"node {node.shown_name} runs an older release, which makes no backup for a stack's certificate. Ask an "
-            "administrator to upgrade it, or to run shoal volume backup"
+            "administrator to upgrade it, or to make the backup"
         )

@@ -62,7 +62,8 @@ def _describe_return_to_source(view: View, volume_set: VolumeSet) -> str:
         return "No earlier data is known to return to. If a volume is set aside, shoal volume ls lists it"
     if not (commands := describe_adoption(view, volume_set, volume_set.node_id, copies)):
         return (
-            f"To return to the replaced data, run shoal volume adopt for a service that mounts it. Node {node} keeps "
+            f"To return to the replaced data, run shoal volume adopt SERVICE {node} for a service that mounts it. "
+            f"Node {node} keeps "
             f"it as {', '.join(copies.values())}"
         )
     condition = "" if source.status.state is NodeState.READY else f" once {node} is back"

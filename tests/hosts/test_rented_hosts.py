@@ -99,7 +99,7 @@ def test_the_site_of_the_guide_reaches_the_network_of_the_provider(site):
     site.laptop.run("sh", "-ec", re.search(r"cd shop\n(.*?)shoal deploy", guide, re.DOTALL)[1])
     site.laptop.run("sh", "-c", "echo 'COPY index.html /www/hostname' >>Dockerfile")  # the path of `Site.get`
     (site.laptop.directory / "compose.override.yaml").write_text(OVERRIDE)
-    assert "run there: ufw allow 8080/tcp" in site.laptop.shoal("deploy", "shop", timeout_s=LONG_S)
+    assert "run there: sudo ufw allow 8080/tcp" in site.laptop.shoal("deploy", "shop", timeout_s=LONG_S)
     for name in ADDRESSES:
         site.shell(name, "ufw allow 8080/tcp")
     site.laptop.shoal("exec", "shop_db", "--", "sh", "-c", "echo kept >/data/row")

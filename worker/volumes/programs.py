@@ -74,7 +74,7 @@ def require(program: str) -> str:
     """The program's path. Raises NotSupported."""
     if (path := shutil.which(program)) is None:
         package = _PACKAGES.get(program, program)
-        raise NotSupported(f"{program} is not installed on node {socket.gethostname()} (apt install {package})")
+        raise NotSupported(f"{program} is not installed on node {socket.gethostname()} (sudo apt install {package})")
     return path
 
 

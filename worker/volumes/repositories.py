@@ -55,7 +55,7 @@ class KnownRepositories:
         state = "is missing" if repository_id is None else "is not the repository of the earlier backups"
         raise Conflict(
             f"backup repository {location} {state} on node {socket.gethostname()}. Check that its storage is mounted. "
-            "If the change is intended, run shoal volume backup once with --new-repository"
+            "If the change is intended, run shoal volume backup SERVICE --new-repository once"
         )
 
     async def remember(self, location: str, repository_id: str) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from api.errors import Forbidden, InvalidArgument
+from base.hints import FOR_ADMINISTRATOR
 
 KINDS: Final = (
     *("port", "host", "shared-host", "network", "alias", "secret", "config", "service", "volume", "bind"),
@@ -117,7 +118,7 @@ class Scope(NamedTuple):
             raise Forbidden(". ".join(sentences))
 
     def describe_remedy(self, grants: Iterable[str]) -> str:
-        return f"An administrator can run: shoal access allow {shlex.join([self.client, *grants])}"
+        return f"{FOR_ADMINISTRATOR}shoal access allow {shlex.join([self.client, *grants])}"
 
     def refusal(self, what: str) -> Forbidden:
         return Forbidden(

@@ -109,7 +109,8 @@ _VOLUMES: Final = (
     "line {n} of the backup credentials is not NAME=value with one of these names",
     "failed to open backup repository {path}|backup directory {path} does not exist on node {name}",
     "restic {name} failed|restic did not report a snapshot|restic stored {n} of {n} files",
-    "{name} is not installed on node {name} (apt install {name})|{name} uses the repository",
+    "{name} is not installed on node {name} (apt install {name})",
+    "{name} is not installed on node {name} (sudo apt install {name})|{name} uses the repository",
     "the backup command did not finish in {n} s|the backup command exited with code {n}",
     "no task is running in which the backup command could run|the bind mount's source {path} {...}",
     "the snapshot has no files, so no older one was removed|old snapshots are removed with a later backup",
@@ -151,6 +152,8 @@ _DEPLOYMENTS: Final = (
     "it gets no traffic, because {url} gives {...}|it gets no traffic, because port {n} gives {...}",
     "accepts connections|refuses connections|If that is intended, pass --allow-broken-addresses",
     "{name} was restored, apart from jobs and data|the rest of {name} was restored, apart from jobs and data",
+    "{name} was restored, apart from data|the rest of {name} was restored, apart from data",
+    "{name}: has run again with the earlier values|the run of {names} with the earlier values has failed",
     "{name}: was not restored, because it is still starting|have the new version: {names}|not deployed: {names}",
     "{name}: is left running, because it may be changing its data|To go back, run shoal rollback {name}",
     "{name}: a task of the new version has crashed|the addresses of {name} work",
@@ -225,7 +228,7 @@ quotation itself."""
 
 OWN_CHECKS: Final = frozenset(
     "inodes volume-disk mount memory forwarding conntrack open-files clock clock-drift no-leader alerts heartbeat "  # noqa: SIM905
-    "client-certificate deployment-failed deployment-incomplete "
+    "client-certificate deployment-failed deployment-abandoned deployment-incomplete "
     "split node-down flapping clone raft-log node-certificate disk mtu low-mtu label port address no-route site-down "
     "http-errors update-stalled run-overdue no-success schedule volume-left volume-shared volume-lost volume-home "
     "pids cpu slow-disk no-backup deployment old-release service-down two-writers volume-changed rare-errors".split()

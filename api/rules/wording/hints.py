@@ -57,8 +57,8 @@ def rollback_command(spec: ServiceSpec) -> str:
 
 
 def describe_accepted(risk: str) -> str:
-    """For a risk to data that the user has accepted, and so needs no advice against."""
-    return f"{risk.partition('. To keep the data')[0]} (accepted with --allow-empty-volumes)"
+    """For a risk to data that the user has accepted."""
+    return f"{risk} (accepted with --allow-empty-volumes)"
 
 
 def _local_volumes(task: Task) -> str:
@@ -74,11 +74,19 @@ def _lock_hint(task: Task) -> str:
     return _WAITS_FOR_LOCK if task.replaces_running and not task.stop_first else ""
 
 
+def _silence_hint(task: Task) -> str:
+    """A program that waits gives a 503 or no response."""
+    return _lock_hint(task) if task.status.held is not None and task.status.held.unavailable_since else ""
+
+
 def _unavailable_hint(task: Task) -> str:
     text = "start a down node, or run docker node update --availability active on a drained one (see shoal node ls)"
     # A restore would take all members back to the backup, although the others have the present data.
     if task.labels.get(VOLUMES) == REPLICATED:
-        return f"{text}. If it is lost for good, run shoal node remove: the member then copies the data from the others"
+        return (
+            f"{text}. If it is lost for good, run shoal node remove NODE: the member then copies the data from the "
+            "others"
+        )
     service = task.service_name if task.slot <= 1 else f"{task.service_name} --slot {task.slot}"
     commands = []
     if STANDBY in task.labels:
@@ -263,8 +271,7 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
             "the version has traffic, deploy with --allow-broken-addresses"
         ),
     ),
-    (f"gives 503 Service Unavailable, {OLD_VERSION}", _lock_hint),
-    (f"gives no response, {OLD_VERSION}", _lock_hint),
+    (OLD_VERSION, _silence_hint),
     ("No such image", _image_hint),
     ("no address here for", _make_fixed_hint("add a constraint for nodes with that address or interface")),
     (

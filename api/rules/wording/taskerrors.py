@@ -45,6 +45,11 @@ def non_zero_exit(code: int | None) -> str:
     return f"{NON_ZERO_EXIT} ({code})"
 
 
+def describe_error(error: str) -> str:
+    """For users, without the names of Docker's components."""
+    return error.removeprefix("task: ").removeprefix("dockerexec: ")
+
+
 def has_started(error: str) -> bool:
     """Whether the program of a task with this error has run."""
     return error.startswith((NON_ZERO_EXIT, UNHEALTHY_CONTAINER))

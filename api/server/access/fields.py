@@ -147,7 +147,8 @@ FIELDS: Final[dict[str, Fields]] = {
     "httpproxy.NamedRouteReport": Fields("Name Urls Port Options"),
     "httpproxy.ProxyReport": Fields("Node State", Error=mask_error),
     "httpproxy.RouteReport": Fields(
-        "Service Urls Port TLS Certificates Requests Errors Unavailable Options NamedRoutes Refuses TaskErrors"
+        "Service Urls Port TLS Certificates Requests Errors Unavailable Options NamedRoutes Refuses TaskErrors "
+        "HoldsRequests"
     ),
     "image.GraphDriver": Fields("Name Data"),
     "image.ImageInspect": Fields(
@@ -227,7 +228,8 @@ FIELDS: Final[dict[str, Fields]] = {
     "servicestatus.ScheduleReport": Fields("Times Zone Overlap NextRun LastRun Queued LastSkipped Note"),
     "servicestatus.ServiceReport": Fields(
         "ID Name Mode RunningTasks DesiredTasks Rollout Canary Schedule Scaling Volumes Waiting Leaving "
-        "CompletedTasks Problems Http HasServed AwaitedNodes Listens Waits CrashedTasks StoppedAt OldTasks"
+        "CompletedTasks Problems Http HasServed AwaitedNodes Listens Waits CrashedTasks StoppedAt OldTasks "
+        "Stack Commits"
     ),
     "servicestatus.VolumesReport": Fields("Policy Homes MinServing ServingNodes"),
     "servicestatus.WaitReport": Fields(
@@ -249,7 +251,7 @@ FIELDS: Final[dict[str, Fields]] = {
         Worked=mask_options,
     ),
     "stacks.StackHistory": Fields(
-        "Lock Revisions Present Promoted BeforeInterruption HasValues OthersWithValues Isolated",
+        "Lock Revisions Present Promoted BeforeInterruption HasValues OthersWithValues Isolated Commits",
         Warnings=hide_entries,
         Variables=hide_all,
         Builds=hide_entries,

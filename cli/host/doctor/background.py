@@ -7,7 +7,7 @@ from api.types.audit import UNWRITABLE
 from cli.host.doctor.findings import Finding, fault, ok, warning
 
 _HINTS = {
-    "failing": "see the traceback in the log (journalctl -u shoald), and report it",
+    "failing": "see the traceback in the log (sudo journalctl -u shoald), and report it",
     "stalled": "get a stack dump with kill -USR1, then restart shoald; containers keep running",
 }
 

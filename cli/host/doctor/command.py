@@ -21,6 +21,7 @@ from api.types.site import SiteReport
 from api.types.system import SelfTestResult, StalledPath, SwarmInfo, SystemInfo
 from api.wire.hosts import split_host
 from base.hostsocket import DEFAULT_HOST
+from cli import output
 from cli.host.doctor import (
     background,
     firewall,
@@ -76,7 +77,7 @@ def main(words: Sequence[str]) -> str:
     if reason := why_unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
         findings.append(fault("kernel", *reason.split(": ", 1)))
     findings += asyncio.run(examine(config, args.host))
-    text = as_json(findings) if args.json else as_text(findings)
+    text = as_json(findings) if args.json else output.with_target(as_text(findings))
     if has_fault(findings):
         sys.stdout.write(f"{text}\n")
         raise SystemExit(1)
@@ -175,14 +176,14 @@ async def _self_test(client: swarmfacts.DaemonClient) -> Finding:
     try:
         return selftest.diagnose(await client.post("/debug/self-test", SelfTestResult, SELF_TEST_S))
     except Unavailable as error:
-        hint = "restart shoald if it is older than this command; otherwise see its log (journalctl -u shoald)"
+        hint = "restart shoald if it is older than this command; otherwise see its log (sudo journalctl -u shoald)"
         return warning("containers", f"no test container was run: {error.message}", hint)
 
 
 async def _check_sandbox() -> list[Finding]:
     what = "git cannot fetch a build's context, and volumes cannot be moved or backed up"
     if shutil.which("bwrap") is None:
-        return [warning("sandbox", f"{what}, because bubblewrap is not installed", "apt install bubblewrap")]
+        return [warning("sandbox", f"{what}, because bubblewrap is not installed", "sudo apt install bubblewrap")]
     try:
         await sandbox.try_once()
     except (ShoalError, OSError) as error:
@@ -233,4 +234,6 @@ def _diagnose_silent_daemon(path: str, why: str, process: int, exec_root: Path, 
             f"{exec_root / THREADS_FILE}",
         )
     level = fault if wanted else warning
-    return level("daemon", f"cannot connect to shoald at {path}: {why}", "systemctl start shoald, or shoal install")
+    return level(
+        "daemon", f"cannot connect to shoald at {path}: {why}", "sudo systemctl start shoald, or sudo shoal install"
+    )

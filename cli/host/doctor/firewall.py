@@ -110,7 +110,7 @@ def diagnose_published_ports(own: Sequence[NodeFirewall], nodes: Sequence[NodeFi
             'all published ports whatever the firewall allows, set "ports-bypass-firewall": true in daemon.json',
         )
     for text in describe_errors(nodes):
-        yield warning("ports", text, "run shoal doctor there")
+        yield warning("ports", text, "run sudo shoal doctor there")
     # This host's own result counts if the manager has none.
     checked = [node for node in nodes if not node.unchecked]
     for text, command in group_filtered(checked or own):
@@ -140,7 +140,7 @@ def _check_forward_chain(base_chain: BaseChain, *, running: bool) -> Iterator[Fi
     may_pass = bool(accepting - forwardchains.ACCEPT_RULES.keys())
     blocks_tasks = any(link == forwardchains.OWN_LINKS for _, link in missing)
     level = fault if blocks_tasks and not may_pass else warning
-    rule = f"nft insert rule {foreign_chain.address} {foreign_chain.chain}"
+    rule = f"sudo nft insert rule {foreign_chain.address} {foreign_chain.chain}"
     commands = [f"""{rule} {side} '"{link}*"' accept""" for side, link in missing]
     yield level("firewall", f"{name} drops forwarded packets, including those of containers", "; ".join(commands))
 

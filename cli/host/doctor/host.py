@@ -110,14 +110,16 @@ def _check_cgroups(cgroups: Cgroups) -> Iterator[Finding]:
 def _check_runtime(runtime: Runtime, nftables: str) -> Iterator[Finding]:
     if not runtime.path:
         yield fault(
-            "runtime", f"{runtime.name} is not installed, so containers cannot start", f"apt install {runtime.name}"
+            "runtime",
+            f"{runtime.name} is not installed, so containers cannot start",
+            f"sudo apt install {runtime.name}",
         )
     elif not runtime.version:
         yield fault("runtime", f"failed to run {runtime.path}", f"see the error of {runtime.path} --version")
     else:
         yield ok("runtime", f"{runtime.name} {runtime.version}")
     if nftables:
-        yield fault("runtime", f"{nftables}: container networking is unavailable", "apt install libnftables1")
+        yield fault("runtime", f"{nftables}: container networking is unavailable", "sudo apt install libnftables1")
 
 
 def _check_disk(disk: Disk) -> Iterator[Finding]:

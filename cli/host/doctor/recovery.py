@@ -15,7 +15,7 @@ def diagnose(losses: Losses) -> Iterator[Finding]:
         yield warning(
             "records",
             f"{len(losses.unknown)} containers have no record ({running} running), and were not touched",
-            "list them with shoal recover, and remove them with shoal recover --remove ID",
+            "list them with sudo shoal recover, and remove them with sudo shoal recover --remove ID",
         )
 
 
@@ -25,7 +25,7 @@ def _report_rebuilt_database(rebuilt: Rebuilt) -> Iterator[Finding]:
         yield warning(
             "records",
             f"{what}; something may be missing, so nothing unknown is removed",
-            "check for missing containers, images and volumes, then run shoal recover --remove-all",
+            "check for missing containers, images and volumes, then run sudo shoal recover --remove-all",
         )
     elif rebuilt.kept:
         yield ok("records", f"{what}; nothing is missing, and you can delete the old file: {rebuilt.kept}")

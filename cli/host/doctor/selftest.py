@@ -4,7 +4,7 @@ from api.types.system import SelfTestResult
 from base.hostsocket import DOCKER
 from cli.host.doctor.findings import Finding, fault, ok, warning
 
-_LOG = "see the log of shoald (journalctl -u shoald)"
+_LOG = "see the log of shoald (sudo journalctl -u shoald)"
 
 
 def diagnose(result: SelfTestResult) -> Finding:

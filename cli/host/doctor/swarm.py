@@ -81,7 +81,7 @@ def diagnose(facts: SwarmFacts) -> Iterator[Finding]:
         yield warning(
             "network",
             f"this node's networks are {facts.check.network_lag} Raft entries behind the managers",
-            "run shoal debug network-check to repair them and list any failures",
+            "run sudo shoal debug network-check to repair them and list any failures",
         )
     if facts.check is not None:
         if facts.check.wireguard_error:
@@ -184,7 +184,7 @@ def _quorum_hint(count: int, silent: int) -> str:
     """Forcing a new cluster is for lost managers only, and a host that is cut off can't tell that they are lost."""
     needed = count // 2 + 1
     if count - silent >= needed:
-        return "most managers accept connections and may have a leader: run shoal doctor on each of them"
+        return "most managers accept connections and may have a leader: run sudo shoal doctor on each of them"
     start = f"bring managers back, {needed} of {count} are needed"
     if silent >= needed:
         return (

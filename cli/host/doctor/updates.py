@@ -22,7 +22,9 @@ _HELPERS = {
     "/base/unprivileged_main.py": DAEMON,
 }
 """By the end of an argument. A helper that each new daemon replaces counts as the daemon."""
-_RESTART = f"systemctl restart shoald. Containers keep running; a manager with autolock needs {DOCKER} swarm unlock"
+_RESTART = (
+    f"sudo systemctl restart shoald. Containers keep running; a manager with autolock needs {DOCKER} swarm unlock"
+)
 _HINTS = {
     MONITORS: "they accept no network connections. To replace them, run shoal node reboot",
     HTTP_PROXY: "unless shoal http shows an error, a new process takes over, and this one finishes its connections",

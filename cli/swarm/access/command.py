@@ -85,7 +85,7 @@ def _build_parser() -> Parser:
     revoke = commands.add_parser(
         "revoke",
         help="revoke a certificate, and end its connections and commands",
-        description="Revoke a certificate on all managers, and end its connections, execs and shoal run tasks.",
+        description="Revoke a certificate on all managers, and end its connections, execs and the tasks of shoal run.",
         examples=["ann"],
     )
     revoke.add_argument("name", help="as given to add")

@@ -255,7 +255,7 @@ class Project:
         if done.returncode and self._run_compose("version", options=False).returncode:
             raise NotFound(
                 "cannot read the Compose file: the docker CLI has no compose plugin. Install Docker Compose 2 or later "
-                "(Debian 13: apt install docker-compose docker-buildx)"
+                "(Debian 13: sudo apt install docker-compose docker-buildx)"
             )
         if done.returncode:
             raise InvalidArgument(f"cannot read the Compose file: {done.stderr.strip()}")

@@ -4,8 +4,9 @@ import argparse
 import contextlib
 import os
 from functools import partial
+from typing import Final
 
-from api.client.client import Client, segment
+from api.client.client import Client, Unreachable, segment
 from api.client.target import Target, resolve
 from api.errors import InvalidArgument, NotSupported, ShoalError
 from api.types.levels import OLDEST_RELEASE
@@ -15,6 +16,8 @@ from base.text import parse_release_series
 from cli import output
 from cli.swarm.common import failover
 from cli.swarm.common.retry import call_first
+
+NO_SWARM: Final = "To create a swarm, run shoal node add USER@HOST. To use an existing one, pass -H ssh://USER@HOST"
 
 
 def connect(
@@ -39,9 +42,20 @@ def connect(
         else:
             client, version = on_failure.enter_context(Client(target)), None
         if not accepts_any_release:
-            _require_release(client, version or call_first(partial(client.get, "/version", Components)))
+            _require_release(client, version or _read_version(client))
         on_failure.pop_all()
     return client
+
+
+def _read_version(client: Client) -> Components:
+    try:
+        return call_first(partial(client.get, "/version", Components))
+    except Unreachable as error:
+        target = client.target
+        # Where a daemon has never run, the user has not chosen a swarm yet.
+        if target == Target(DEFAULT_HOST) and not os.path.exists(os.path.dirname(target.path)):
+            raise Unreachable(target, f"{error.reason}. {NO_SWARM}") from None
+        raise
 
 
 def _require_release(client: Client, version: Components) -> None:
@@ -59,6 +73,10 @@ def name_target_in_hints(host: str | None, context: str | None) -> Target:
     """Returns the target of these flags. From now on, the commands in messages reach it. Raises as `resolve`."""
     target = resolve(host, context)
     output.target_flag = output.docker_flag = _find_needed_flag(host, context, target)
+    if target.is_local:
+        output.note_local_login()
+    else:
+        output.logins_as_root.add(target.url.scheme == "ssh" and target.url.username == "root")
     is_default = target.host == DEFAULT_HOST and not target.context and not os.environ.get("DOCKER_HOST")
     if is_default and not output.docker_flag and not _is_dockers_default(target):
         output.docker_flag = ["-H", DEFAULT_HOST]

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import Forbidden, NotSupported, ShoalError
 from api.types.firewall import FIRST_PORT, LAST_PORT, NodeFirewall
+from base.hints import with_sudo
 
 NODES_MAX: Final = 5
 LINES_MAX: Final = 10
@@ -64,7 +65,7 @@ def group_filtered(nodes: Sequence[NodeFirewall], only: Collection[str] | None =
             last = others[-1].number
             subject = f"port range {first.number}-{last}"
             command = first.range_command.replace(FIRST_PORT, str(first.number)).replace(LAST_PORT, str(last))
-        yield f"{subject}/{first.protocol} is not open to everyone on {_format_nodes(names[first])}", command
+        yield f"{subject}/{first.protocol} is not open to everyone on {_format_nodes(names[first])}", with_sudo(command)
 
 
 def _list_ranges(names: Mapping[_Closed, Sequence[str]]) -> list[list[_Closed]]:
@@ -89,13 +90,13 @@ def describe_filtered(nodes: Sequence[NodeFirewall], only: Collection[str] | Non
     """`only`: see `group_filtered`. Pure."""
     lines = [f"{text}. If it should be, run there: {command}" for text, command in group_filtered(nodes, only)]
     if len(lines) > LINES_MAX:
-        lines[LINES_MAX:] = ["more ports are not open to everyone: shoal doctor lists them"]
+        lines[LINES_MAX:] = ["more ports are not open to everyone: on a node, sudo shoal doctor lists them"]
     return lines
 
 
 def describe_nodes(nodes: Sequence[NodeFirewall]) -> list[str]:
     """What concerns all ports of a node. Pure."""
-    lines = [f"{text}: run shoal doctor there" for text in (*describe_errors(nodes), *_describe_chains(nodes))]
+    lines = [f"{text}: run sudo shoal doctor there" for text in (*describe_errors(nodes), *_describe_chains(nodes))]
     return [*lines, *describe_unchecked(nodes)]
 
 

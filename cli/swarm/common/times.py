@@ -7,7 +7,7 @@ from api.errors import InvalidArgument
 from base.clock import NS, parse_moment, parse_time
 
 
-def since_of(text: str | None, now: int) -> int:
+def since_of(text: str | None, now: int, flag: str = "--since") -> int:
     """A time without a zone is local, as for docker. Raises InvalidArgument."""
     try:
         if text and re.match(r"\d{4}-", text):
@@ -16,7 +16,7 @@ def since_of(text: str | None, now: int) -> int:
         return max(parse_moment(hours, now), 0)
     except ValueError, OverflowError:
         raise InvalidArgument(
-            f"invalid --since {text}: use a duration such as 90m, or a time such as 2026-01-31T14:00:00Z"
+            f"invalid {flag} {text}: use a duration such as 90m, or a time such as 2026-01-31T14:00:00Z"
         ) from None
 
 

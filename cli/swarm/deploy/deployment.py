@@ -53,6 +53,8 @@ class Deployment:
         """Called before the first change, so that no service gets a value that a killed client would take with it."""
         self.restore_values: Callable[[Mapping[str, ServiceSpec]], list[Line]] = lambda submitted: []
         """Called after a failure, once the services are restored. Returns a report."""
+        self.success = f"{name} is deployed"
+        """The last line if all is well."""
 
     def carry_out(self, plan: Plan, revision: RevisionBody, *, atomic: bool = False) -> str:
         """Returns the last line for the user. Raises ShoalError if the deployment fails."""
@@ -152,8 +154,9 @@ class Deployment:
         if not isinstance(verdict, LiveButBroken):
             output.warn(*driver.rollout.list_warnings())
         if not self._options.detach:
-            changed, new_tasks = plan.changed - plan.stopped, driver.rollout.list_new_tasks()
-            rows = summary.report(self._client, plan.stack, changed, new_tasks, waits=not driver.state.terms.checked)
+            rows = summary.report(
+                self._client, plan, driver.rollout.list_new_tasks(), waits=not driver.state.terms.checked
+            )
         rows += summary.list_idle(plan)
         rows += [(withdrawal.subject, f"is no longer {withdrawal.what}") for withdrawal in self.planner.withdrawals]
         is_untried = self._options.detach or bool(plan.replaced & plan.stopped)
@@ -176,7 +179,7 @@ class Deployment:
         self._lock.finish(result)
         self._clean_up()
         for line in summary.format_report(rows):
-            output.print_line(output.with_target(line))
+            output.print_message(line)
         if self.planner.removed_safeguards and not self.planner.rollback_to:
             # A commit or --yes may have confirmed it, and the end of a job's log is what people read.
             output.warn(f"this deployment has removed {', '.join(self.planner.removed_safeguards)}")
@@ -189,7 +192,7 @@ class Deployment:
         if isinstance(verdict, Succeed) and verdict.still_broken:
             names = ", ".join(address.name for address in verdict.still_broken)
             return f"{self._name} is deployed, but is still down at {names}, as before this deployment"
-        return f"{self._name} is deployed"
+        return self.success
 
     def explain_failure(self, driver: Driver, failure: Fail) -> list[Line]:
         what = "failed"

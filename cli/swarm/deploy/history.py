@@ -1,5 +1,6 @@
 """`shoal history`: the revisions of a stack, and their differences."""
 
+import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -8,6 +9,7 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.rules.stacks import revisiondiff
+from api.rules.wording.commits import describe_mixture, format_commits
 from api.types.labels import STACK_LABEL
 from api.types.stacks import Result, RevisionView, StackHistory
 from cli import consent, output
@@ -19,7 +21,7 @@ from cli.swarm.deploy import origin
 from cli.swarm.deploy.apply.summary import format_report
 from cli.swarm.deploy.lock import history_of, stack_path
 from cli.swarm.deploy.plan.changes import remove_old_versions
-from cli.swarm.deploy.plan.revert import target_of
+from cli.swarm.deploy.plan.revert import is_migration, target_of
 
 
 def main(words: Sequence[str]) -> str:
@@ -68,13 +70,15 @@ def main(words: Sequence[str]) -> str:
     lines = [f"from revision {earlier[-1].number} to {last.number}" if earlier else f"revision {last.number}"]
     if not first:
         lines += origin.format_rows(origin.describe(last.origin, last.commit))
-        lines += [f"{name} stays at the commit {commit}" for name, commit in last.other_commits.items() if commit]
+        lines += [
+            f"{name} stays at the commit {format_commits([commit])}" for name, commit in last.other_commits.items()
+        ]
     for change in changes:
         lines += [f"{change.verb} service {change.service}", *(f"    {line}" for line in change.differences)]
     if not changes:
         lines.append("no differences")
     if not first:
-        lines += _describe_result(last)
+        lines += map(output.with_target, _describe_result(last))
     return "\n".join(map(output.make_printable, lines))
 
 
@@ -114,9 +118,11 @@ def _format_table(stack: str, history: StackHistory) -> str:
     if history.lock is not None:
         output.note(f"{history.lock.holder} has been deploying {stack} since {output.format_time(history.lock.since)}")
     if not history.revisions:
-        return f"{stack} has no history yet: shoal deploy records it"
+        return output.with_target(f"{stack} has no history yet: shoal deploy records it")
+    output.warn(describe_mixture(stack, history.commits))
     titles = ("REVISION", "TIME", "USER", "COMMIT", "RESULT", "CHANGED")
-    return output.format_table([titles, *(_format_row(stack, revision) for revision in history.revisions)])
+    rows = [titles, *(_format_row(stack, revision) for revision in history.revisions)]
+    return output.format_narrow_table(rows, ("CHANGED", "USER")) if sys.stdout.isatty() else output.format_table(rows)
 
 
 def _format_row(stack: str, revision: RevisionView) -> tuple[str, ...]:
@@ -134,4 +140,8 @@ def _format_row(stack: str, revision: RevisionView) -> tuple[str, ...]:
     if revision.origin.changed_values:
         result += f" (set {', '.join(revision.origin.changed_values)})"
     changed = ", ".join(name.removeprefix(f"{stack}_") for name in revision.changed)
-    return str(revision.number), output.format_time(revision.time), revision.user, revision.commit, result, changed
+    # A rollback leaves a job as it is, and the job has ended.
+    names = [spec.name for spec in revision.services if not is_migration(spec)]
+    commits = list(dict.fromkeys(map(revision.commit_of, names))) or [revision.commit]
+    commit = format_commits(commits) if any(commits) else ""
+    return str(revision.number), output.format_time(revision.time), revision.user, commit, result, changed

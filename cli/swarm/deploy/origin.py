@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final
 
+from api.types.labels import SCHEDULE
 from api.types.stacks import Origin, Result, RevisionBody, RevisionView, StackHistory
 from cli import output
 from cli.swarm.common import git
@@ -94,7 +95,11 @@ def has_later_files(directory: Path, history: StackHistory, revision: RevisionBo
 def _list_running(history: StackHistory, services: Collection[str]) -> list[str]:
     """Returns the commits that these services run."""
     live = find_live(history)
-    return [] if live is None else sorted({live.commit_of(service) for service in services})
+    if live is None:
+        return []
+    # A job keeps the commit that a rollback has undone.
+    jobs = {spec.name for spec in live.services if spec.mode.is_job and SCHEDULE not in spec.labels}
+    return sorted({live.commit_of(service) for service in set(services) - jobs or services})
 
 
 def find_writable_copies(history: StackHistory) -> list[str]:

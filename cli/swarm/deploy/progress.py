@@ -4,6 +4,7 @@ from functools import partial
 
 from api.client.client import Client
 from api.errors import NotFound
+from api.rules.wording.taskerrors import describe_error
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import Iteration, ServiceView, TaskView
@@ -63,4 +64,6 @@ def describe_task_reason(task: TaskView) -> str:
     """Why a task ended or waits, with the manager's hint."""
     if task.status.state == "complete":
         return 'it exited with 0. If the service should run only once, set restart: "no"'
-    return ". Hint: ".join(filter(None, (task.status.err or f"it is {task.status.state}", task.hint or "")))
+    return ". Hint: ".join(
+        filter(None, (describe_error(task.status.err or "") or f"it is {task.status.state}", task.hint or ""))
+    )

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import InvalidArgument
 from api.rules.stacks.values import FILE_BYTES_MAX, check_value
+from api.rules.wording.commits import describe_mixture
 from api.types.stacks import Origin, RevisionBody, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
@@ -23,17 +24,17 @@ from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.flags import manager_info, read_options
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock
 from cli.swarm.deploy.options import Options
-from cli.swarm.deploy.plan.revert import has_same_tasks
+from cli.swarm.deploy.plan.revert import has_same_tasks, is_migration
 from cli.swarm.deploy.plan.specstack import build_stack
 from cli.swarm.deploy.selection import select_services
 from cli.swarm.deploy.swarm import services_of
 from cli.swarm.deploy.values import requests
 from cli.swarm.deploy.values.fields import read_fields
-from cli.swarm.deploy.values.patch import Patch
+from cli.swarm.deploy.values.patch import Patch, Versions
 from cli.swarm.deploy.values.restore import find_passwords, list_keys, restore_values
 from cli.swarm.deploy.values.rollout import fetch_versions
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key
-from cli.swarm.env import names
+from cli.swarm.env import names, unfinished
 from cli.swarm.env.jobs import with_waits_for_jobs
 from cli.swarm.env.reading import stack_of
 
@@ -129,6 +130,9 @@ class _Change:
         output.warn(*names.find_copies(self._before, self._keys))
         if patch.unknown:
             output.warn(f"not changed, because the imported project lacks them: {', '.join(patch.unknown)}")
+        if missing := unfinished.list_missing_services(history):
+            stored = self._store_only(f"the deployment of {self._stack} has not created {', '.join(missing)}")
+            return stored if self._args.dry_run else f"{stored}. Run shoal deploy in the project's directory"
         if patch.unapplied:
             # Values that are set together may only work together, so none of them is applied.
             services = sorted(set().union(*patch.unapplied.values()))
@@ -138,7 +142,8 @@ class _Change:
         used = set(map(describe_key, patch.users))
         unused = [key for key in self._keys if describe_key(key) not in used]
         if patch.users:
-            result = self._roll_out(patch, history, revision)
+            result = self._roll_out(self._with_returned_values(patch, history, versions), history, revision)
+            output.warn(describe_mixture(self._stack, history.commits))
         else:
             result = self._store_only(_describe_unused(self._keys, history.present))
         # These come last, because the rollout's lines would hide that a value has reached no service.
@@ -149,8 +154,21 @@ class _Change:
                 output.warn(names.describe_place(self._before, value.key, self._keys, is_used=value.key not in unused))
         return result
 
+    def _with_returned_values(self, patch: Patch, history: StackHistory, versions: Versions) -> Patch:
+        """A rollback runs no job, so a job still has the values that it has undone. Its next run must not use them."""
+        undoing = {
+            revision.number for revision in history.revisions if revision.rollback_to or not revision.result.is_good
+        }
+        keys = [key for key, value in self._before.latest.items() if value.revision in undoing]
+        jobs = [spec for spec in patch.specs if is_migration(spec) and spec not in history.present]
+        returned = Patch(jobs, keys, self._before.with_values(self._values), versions, history.present)
+        specs = {spec.name: spec for spec in returned.specs}
+        patch.specs = [specs.get(spec.name, spec) for spec in patch.specs]
+        patch.new_files += returned.new_files
+        return patch
+
     def _describe_revision(self, history: StackHistory) -> RevisionBody:
-        """The code stays that of the live commit."""
+        """The code stays as it is. The managers record each service that runs another commit than this one."""
         live = origin.find_live(history)
         source = replace(
             Origin() if live is None else live.origin,
@@ -193,6 +211,11 @@ class _Change:
         passwords = find_passwords(history.present, self._before, earlier)
         earlier = [old for old, new in zip(earlier, self._values, strict=True) if old.data != new.data]
         deployment.restore_values = partial(restore_values, self._client, self._lock, self._stack, earlier, passwords)
+        if (earlier_deployment := unfinished.find_partial_deployment(history)) is not None:
+            deployment.success = (
+                f"the values are applied, but the deployment of revision {earlier_deployment.number} has not "
+                "succeeded. To complete it, run shoal deploy"
+            )
         return deployment.carry_out(deployment.planner.plan(stack, current, []), revision, atomic=True)
 
 

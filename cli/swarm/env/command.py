@@ -8,6 +8,7 @@ from pathlib import Path
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument
 from api.types.stacks import TIMEOUT_S
+from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
 from cli.swarm.deploy.flags import add_arguments
@@ -100,6 +101,7 @@ def main(words: Sequence[str]) -> str:
     run: Run = args.run
     try:
         with connect(args, changes=args.changes and not args.dry_run) as client:
-            return run(client, args)
+            result = run(client, args)
+        return output.with_target(result) if args.changes else result
     except KeyboardInterrupt:
         raise Cancelled("interrupted. Run the command again to complete it") from None

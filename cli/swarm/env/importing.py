@@ -246,7 +246,7 @@ class _Import:
         if differing := sorted(set(_find_differing(stack, uses, self._history.present))):
             output.warn(
                 f"these values differ from those of the running services, and the next deployment applies them: "
-                f"{', '.join(differing)}. If the running ones are right, store them with shoal env set"
+                f"{', '.join(differing)}. If the running ones are right, store them with shoal env set NAME"
             )
         return uses
 

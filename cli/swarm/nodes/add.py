@@ -428,7 +428,7 @@ class _Addition:
             poll.pause()
             done = self._host.attempt_script(_DOCTOR)
         for line in summarize_doctor((done.stdout or done.stderr).decode(errors="replace")):
-            output.print_line(f"  {output.with_target(line)}")
+            output.print_message(f"  {line}")
         if done.returncode:
             raise Conflict(
                 f"{self.facts.hostname} is in the swarm, and need not be added again. But shoal doctor has found a "

@@ -17,6 +17,7 @@ from api.client.target import Target
 from api.errors import Forbidden, Unavailable, Upstream
 from api.rules.network.sshaddress import parse_destination
 from base.hostsocket import DEFAULT_HOST
+from cli import output
 
 SOCKET: Final = DEFAULT_HOST.removeprefix("unix://")
 SSH_FAILED: Final = 255
@@ -93,6 +94,7 @@ class Host:
                 "as .bashrc, print nothing for commands without a terminal"
             )
         uid, self.user, self.ssh_client, _, self.ssh_address, _ = line.split()
+        output.logins_as_root.add(uid == "0")
         if uid == "0":
             return
         self._sudo = ["sudo", "-n"]

@@ -11,11 +11,13 @@ import re
 import tarfile
 from collections.abc import Sequence
 from compression import zstd
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument, ShoalError, Upstream
 from cli import output
+from cli.progress import show_elapsed_time, show_steps
 from cli.swarm.nodes import buildcache
 from cli.swarm.nodes.buildcache import Manager
 from cli.swarm.nodes.host import Host
@@ -82,6 +84,7 @@ mkdir -p $work/source $work/tmp
 tar -C $work/source -xzm --no-same-owner
 {_APT}
 trap '[ $? = 0 ] || tail -n 12 {LOG} >&4; rm -rf $work' EXIT
+echo "package: installing the tools"
 dpkg --configure -a 9>&- || true
 update 9>&- || true
 add python3-venv binutils ca-certificates 9>&-
@@ -200,7 +203,8 @@ class Offer:
         elif not self._in_apt:
             self._provide_package(managers, builder)
         options = ["--reinstall"] if self.has_changes else []
-        self._host.run(_INSTALL, *options, "shoal" if self._in_apt else _FILE, what=f"install Shoal (see {LOG})")
+        with show_elapsed_time(f"installing the packages on {self._host.name}"):
+            self._host.run(_INSTALL, *options, "shoal" if self._in_apt else _FILE, what=f"install Shoal (see {LOG})")
 
     def keep_build(self, builder: Manager) -> None:
         if builder.node_id and self._built is not None:
@@ -240,13 +244,20 @@ class Offer:
     def _build_package(self, host: Host) -> None:
         output.note(f"  building the package on {host.name}, which can take a few minutes")
         try:
-            host.run(_BUILD, what=f"build Shoal's package (see {LOG})", stdin=self._source)
+            with show_steps(partial(_read_build_step, host)):
+                host.run(_BUILD, what=f"build Shoal's package (see {LOG})", stdin=self._source)
         except Upstream as error:
             hint = "The host has to reach its apt sources, PyPI and conda-forge. If it cannot, pass --package FILE"
             raise Upstream(f"{error.message}\n{hint}") from None
 
     def _upload_package(self, package: bytes) -> None:
         self._host.run(_UPLOAD, hashlib.sha256(package).hexdigest(), what="copy the package", stdin=package)
+
+
+def _read_build_step(host: Host) -> str:
+    """From the log, because the build must not depend on the connection that has started it."""
+    step = host.attempt_script(f"sed -n 's/^package: //p' {LOG} | tail -n 1").stdout.decode(errors="replace").strip()
+    return f"    {step}" if step else ""
 
 
 def _download_package(host: Host) -> bytes | None:

@@ -172,8 +172,10 @@ def _check_removable(state: State, node: NodeView, this_node: str, *, force: boo
         reasons = []
         if single := [service for service in left if service not in members]:
             reasons.append(
-                f"{name} has data of {', '.join(single)}, which would not move. First run shoal volume move, or "
-                "if the host is lost, shoal volume failover or restore --replace. With --force, these services "
+                f"{name} has data of {', '.join(single)}, which would not move. First run "
+                "shoal volume move SERVICE, or "
+                "if the host is lost, shoal volume failover SERVICE or shoal volume restore --replace SERVICE. "
+                "With --force, these services "
                 "may start with empty volumes"
             )
         if members:

@@ -72,9 +72,9 @@ def restore(client: Client, args: argparse.Namespace) -> str:
     except KeyboardInterrupt:
         output.warn("interrupted: run the same command again to finish the restore")
         raise
-    output.print_line(_REHEARSAL if is_rehearsal else _TAKEN_OVER)
+    output.print_message(_REHEARSAL if is_rehearsal else _TAKEN_OVER)
     for line in firewalls.describe(firewalls.read(client)):  # the backup has no rules of the old hosts' firewalls
-        output.print_line(line)
+        output.print_message(line)
     if failures:
         lines = [f"{name}: {reason}" for name, reason in sorted(failures.items())]
         raise Conflict("\n  ".join(["these services do not run. Remove the causes, and repeat the command:", *lines]))

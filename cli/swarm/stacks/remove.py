@@ -114,7 +114,7 @@ def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
         if any(_other_copies(own, listing.volumes)):
             way_back = (
                 "Standby or old copies of its data stay on the nodes: shoal volume ls lists them, and "
-                "shoal volume rm deletes them"
+                "shoal volume rm VOLUME deletes them"
             )
     elif history.has_values:
         way_back = f"To return, deploy it from its files: shoal deploy {name}"

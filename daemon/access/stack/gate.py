@@ -21,6 +21,7 @@ from api.types.secret import Config, Secret
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
 from api.types.volumeviews import SwarmVolume
+from base.hints import FOR_ADMINISTRATOR
 from daemon.access.stack.call import Call
 from daemon.access.stack.images import ScopedImages
 from daemon.access.stack.routes import RULES
@@ -42,9 +43,9 @@ from worker.engine.images.model import Index
 from worker.engine.registry.registries import Registries
 
 _FEATURES: Final = {
-    r"\b(exec|attach)\b": "docker exec and attach. Use shoal exec, with the grant exec",
+    r"\b(exec|attach)\b": "docker exec and attach. Use shoal exec SERVICE, with the grant exec",
     r"/swarm/http\b": "the HTTP proxy's routes and settings, which all stacks share",
-    r"/swarm/volumes/(snapshots|restore)": "reading backups. Ask an administrator to run shoal volume restore",
+    r"/swarm/volumes/(snapshots|restore)": f"reading backups. {FOR_ADMINISTRATOR}shoal volume restore SERVICE",
 }
 """By a part of the path: refused requests that users make with ordinary commands."""
 

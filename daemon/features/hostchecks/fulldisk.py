@@ -47,7 +47,7 @@ def of_log(record: ContainerRecord, path: Path, size: int) -> DiskUse:
 
 
 def of_volume(name: str, size: int) -> DiskUse:
-    remedy = "delete files in that volume, enlarge the disk, or take its service to another node with shoal volume move"
+    remedy = "delete files in that volume, enlarge the disk, or move it to another node with shoal volume move SERVICE"
     return DiskUse(f"volume {name}", size, remedy)
 
 

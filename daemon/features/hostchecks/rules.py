@@ -33,13 +33,13 @@ def check_network(*, forwarding: bool, connections: int, connections_max: int) -
         yield HostFinding(
             check="forwarding",
             what="IP forwarding is off, so containers cannot reach other hosts",
-            hint="sysctl -w net.ipv4.ip_forward=1, and check whether a file in /etc/sysctl.d turns it off",
+            hint="sudo sysctl -w net.ipv4.ip_forward=1, and check whether a file in /etc/sysctl.d turns it off",
         )
     if connections_max and connections > CONNECTIONS * connections_max:
         yield HostFinding(
             check="conntrack",
             what=f"the conntrack table is nearly full ({connections} of {connections_max}): new connections will fail",
-            hint=f"sysctl -w net.netfilter.nf_conntrack_max={4 * connections_max}",
+            hint=f"sudo sysctl -w net.netfilter.nf_conntrack_max={4 * connections_max}",
         )
 
 
@@ -49,7 +49,7 @@ def closed_uplink(link: str) -> HostFinding:
         check="forwarding",
         part=link,
         what=f"IP forwarding is off on {link}, so published ports and containers' connections fail there",
-        hint=f"sysctl -w net/ipv4/conf/{link}/forwarding=1, and check this link's network configuration",
+        hint=f"sudo sysctl -w net/ipv4/conf/{link}/forwarding=1, and check this link's network configuration",
     )
 
 

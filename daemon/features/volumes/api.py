@@ -240,7 +240,8 @@ class VolumeApi:
                 f"{slot}, without the later writes. The volumes with those are set aside, and their members start empty"
             )
             way_back = (
-                f"To return to the later writes, run shoal scale {service.spec.name}=0, and shoal volume adopt with "
+                f"To return to the later writes, run shoal scale {service.spec.name}=0, and "
+                "shoal volume adopt SERVICE NODE with "
                 "--copy for a volume that is set aside; shoal volume ls lists them"
             )
             return replace(started, state="done", warning=warning, way_back=way_back)

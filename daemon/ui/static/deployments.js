@@ -139,6 +139,9 @@ export function deployments(context, stack) {
       timeOf(revision.Time),
       el("span", null, result === "found" ? "changed by other commands" : revision.User),
       revision.Commit && el("code", null, revision.Commit),
+      Object.entries(revision.Commit ? (revision.OtherCommits ?? {}) : {}).map(([name, commit]) =>
+        el("span", null, `${shortName(stack, name)} stays at `, el("code", null, commit || "an unknown commit")),
+      ),
       describeOrigin(revision.Origin ?? {}).map((text) => el("span", null, text)),
     );
     const names = changed

@@ -23,7 +23,7 @@ export function httpSection(route) {
       ]),
       ["TLS", route.TLS],
       ["Requests", `${route.Requests}, of which ${route.Errors} with status 5xx`],
-      ...(route.Unavailable ? [["Unavailable", route.Unavailable]] : []),
+      ...(route.Unavailable ? [[route.HoldsRequests ? "Requests wait" : "Unavailable", route.Unavailable]] : []),
     ]),
     route.Certificates.length > 0 &&
       table(

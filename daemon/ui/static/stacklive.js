@@ -19,8 +19,22 @@ function namesByFile(values) {
   return [...files].sort(([one], [other]) => one.localeCompare(other));
 }
 
+/** `commits`: by service, those that its tasks run. An empty one is unknown. */
+function commitFact(stack, revisions, commits) {
+  const users = new Map();
+  for (const [name, own] of Object.entries(commits))
+    for (const commit of own) users.set(commit, [...(users.get(commit) ?? []), shortName(stack, name)]);
+  const describe = (commit) =>
+    commit
+      ? [el("code", null, commit), " ", revisions.findLast((revision) => revision.Commit === commit)?.Origin?.Subject]
+      : "unknown";
+  if (users.size < 2) return ["Commit", users.size ? describe([...users.keys()][0]) : "none is recorded"];
+  const rows = [...users].map(([commit, names]) => el("div", null, describe(commit), ` (${names.join(", ")})`));
+  return ["Commit", [el("span.badge.warn", null, "the services run different commits"), ...rows]];
+}
+
 /** A revision whose services have all been rolled back since is not live, although it has succeeded. */
-function revisionFacts(stack, all, rejections) {
+function revisionFacts(stack, { Revisions: all, Commits: commits }, rejections) {
   const revisions = all.filter(
     ({ Number: number }) => !rejections.some((each) => each.IsWhole && each.Revision === number),
   );
@@ -34,17 +48,10 @@ function revisionFacts(stack, all, rejections) {
   );
   // A revision that was undone has left nothing behind. Any other later one may have changed some services.
   const later = revisions.findLast((revision) => revision.Number > live.Number && revision.Result !== "reverted");
-  const others = Object.entries(live.OtherCommits ?? {}).filter(([, commit]) => commit);
   return [
-    ["Commit", live.Commit ? [el("code", null, live.Commit), " ", live.Origin?.Subject] : "none is recorded"],
+    commitFact(stack, all, commits ?? {}),
     ["Deployed by", deployment && author(deployment)],
     ["Values changed by", deployment === live ? null : author(live)],
-    [
-      "At other commits",
-      others.length
-        ? others.map(([name, commit]) => el("div", null, `${shortName(stack, name)} `, el("code", null, commit)))
-        : null,
-    ],
     [
       "Rolled back",
       rejections.length
@@ -82,7 +89,7 @@ export function stackLive({ reader }, stack) {
   }
 
   const draw = () =>
-    fill(list, facts([...revisionFacts(stack, history.Revisions, rejections), ["Stored values", storedValues()]]));
+    fill(list, facts([...revisionFacts(stack, history, rejections), ["Stored values", storedValues()]]));
 
   return {
     element: section("Live", list, errors),

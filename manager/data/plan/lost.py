@@ -26,7 +26,7 @@ def check(plan: Plan, service: Planned) -> None:
             continue
         exists = any(plan.has_data(name_for_slot(mount.place, slot)) for slot in slots)
         if not exists and (reason := _describe_loss(plan, name) or _describe_lost_members(plan, service, mount, slots)):
-            remedy = "To keep the data, bring it back first, for example with shoal volume restore"
+            remedy = "To keep the data, bring it back first, for example with shoal volume restore SERVICE"
             plan.refuse_unless_allowed([service], f"{describe_place(name)} {reason}", remedy, places=[name])
 
 

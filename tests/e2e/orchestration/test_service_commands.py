@@ -121,8 +121,8 @@ def test_status_shows_a_canary_until_it_is_promoted(stack: Stack) -> None:
     until(lambda: stack.versions("s_web") == ["V=1", "V=1", "V=2"], what="one canary")
     stack.deploy()
     until(lambda: stack.versions("s_web") == ["V=1", "V=2"], what="the file's replica count")
-    title, backup, web = stack.shoald("status").stdout.splitlines()
-    assert title.split()[:5] == ["NAME", "MODE", "TASKS", "ROLLOUT", "CANARY"]
+    title, backup, web = stack.shoald("status").stdout.replace("\n    ", "  ").splitlines()
+    assert title.split()[:4] == ["NAME", "MODE", "TASKS", "ROLLOUT"]
     assert "03:00:00 UTC" in backup
     assert "1/1, not promoted" in web
     assert f"shoal -H unix://{stack.socket} promote s_web" in stack.shoald("status", "s_web").stdout

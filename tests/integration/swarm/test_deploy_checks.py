@@ -1,5 +1,7 @@
 """What a deployment looks at on a real host: the ports of its tasks and of other programs, and Compose's variables."""
 
+import subprocess
+
 import pytest
 
 from tests.integration.swarm.test_deploy import SLEEPER, api, project
@@ -54,7 +56,7 @@ def test_a_version_that_listens_on_loopback_does_not_replace_the_site(project):
     project.environment["LISTEN"] = "80"
     done = project.shoald("deploy", "s")
     assert b"warning" not in done.stderr
-    *_, url, port, last = [" ".join(line.split()) for line in done.stdout.decode().splitlines()]
+    *_, port, url, last = [" ".join(line.split()) for line in done.stdout.decode().splitlines()]
     assert url.startswith("https://shop.test 404 Not Found, certificate valid until 20")
     assert (port, last) == ("s_web port 8098/tcp on every node", "s is deployed")
     serving = running(project)
@@ -181,3 +183,35 @@ def test_scaling_during_a_paused_update_ends_at_once_with_the_reason(project):
     project.deploy("s", status=1)
     assert "its update is paused" in project.command("scale", "s_web=3", "--timeout=30", status=1)
     assert "scaled s_web" in project.command("scale", "s_web=0")
+
+
+SLOW_SSH = """#!/bin/sh
+sleep 0.5
+exec docker -H unix://{socket} system dial-stdio
+"""
+
+
+def test_a_build_over_a_slow_connection_prints_no_error_of_a_session(project, api):
+    """Each session of buildx has its own connection, which may open after a short request has ended."""
+    project.write({"bin/ssh": SLOW_SSH.format(socket=api.path), "Dockerfile": "FROM busybox\n"})
+    project.write({"compose.yaml": "services: {app: {build: .}}"})
+    (project.directory / "bin/ssh").chmod(0o755)
+    path = f"{project.directory / 'bin'}:{project.environment['PATH']}"
+    environment = project.environment | {"PATH": path, "DOCKER_HOST": "ssh://node"}
+    done = subprocess.run(
+        ["docker", "compose", "build"],
+        cwd=project.directory,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert "http2" not in done.stdout + done.stderr, done.stderr
+
+
+def test_a_first_deployment_names_the_url_of_a_port_that_responds_to_http(project):
+    web = "{image: busybox, init: true, command: [httpd, -f, -p, '80'], ports: ['8096:80']}"
+    project.write({"compose.yaml": f"services: {{web: {web}}}"})
+    *_, url, last = project.shoald("deploy", "u").stdout.decode().splitlines()
+    assert (url, last) == ("u_web  responds at http://127.0.0.1:8096", "u is deployed")
+    assert "responds at" not in project.deploy("u")

@@ -97,7 +97,7 @@ def test_a_file_returns_and_later_files_stay(shop):
     admin.command("exec", "web", "--", "sh", "-c", "echo logo >/uploads/logo.png")
     snapshot = back_up(ci, "shop_web")
     admin.command("exec", "web", "--", "sh", "-c", "rm /uploads/logo.png; echo later >/uploads/later")
-    assert "Ask an administrator" in ci.command("volume", "backups", "shop_web", status=1)
+    assert "An administrator can run" in ci.command("volume", "backups", "shop_web", status=1)
 
     copy, command = restore_copy(admin, "shop_web", snapshot)
     assert shell(admin, f"echo 'cat /restored/*' | {command}") == "logo\n"

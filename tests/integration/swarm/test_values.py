@@ -141,7 +141,7 @@ MIGRATED = f"""{BASE}
 services:
   migrate:
     image: busybox
-    command: [sh, -c, '[ "$$DB" != bad ] && [ "$$DB" != worse ]']
+    command: [sh, -c, 'echo "migrating $$DB"; [ "$$DB" != bad ] && [ "$$DB" != worse ]']
     environment: {{DB: "${{DB}}"}}
     deploy: {{mode: replicated-job, restart_policy: {{condition: none}}}}
   web:
@@ -164,9 +164,9 @@ def test_a_failed_job_holds_back_each_set_and_passwords_are_reported_as_they_are
     ann.commit({"compose.yaml": MIGRATED})
     ann.write({".env": "DB=one\n", "admins.txt": bob})
     ann.env("import")
-    ann.deploy()
+    assert ann.deploy().count("shop_migrate  | migrating one\n") == 1
     web = ann.containers()["web"]
-    ann.env("set", "DB=bad", status=1)
+    assert "shop_migrate: has run again with the earlier values" in ann.env("set", "DB=bad", status=1)
     output = ann.env("set", "DB=worse", f"admins.txt={eve}", status=1)
     assert ann.containers()["web"] == web
     assert "the earlier passwords still work for shop_web" in output
@@ -175,7 +175,7 @@ def test_a_failed_job_holds_back_each_set_and_passwords_are_reported_as_they_are
     ann.env("set", f"admins.txt={eve}")
     assert "has only set admins.txt, which stays" in ann.command("rollback", status=1)
     ann.command("history", "--clear", "--yes")
-    ann.deploy("--dry-run")  # the job's spec still has the value that has failed
+    assert "nothing would change" in ann.deploy("--dry-run")
 
 
 def test_a_deployment_does_not_undo_a_value_that_was_set_by_hand(shop):

@@ -213,6 +213,8 @@ def compose_program(world):
         command, printed, code = _COMMAND.get(), "", 0
         if words[0] == "git":
             printed = command.project.commit if words[1] == "describe" else ""
+            if words[1:] == ["ls-files"] and command.project.is_tracked:
+                printed = "compose.yaml"
         elif "build" in words:
             code = _build(world, command, words)
         elif "--environment" not in words:  # release 0.3.1 asks for that

@@ -121,6 +121,8 @@ class Service:
     works_alone: bool = False
     """A single member acknowledges writes."""
     hostname: str = ""
+    uses_values: bool = False
+    """It gets the variables of `Project.api_key`, as web services do, and SPARE."""
 
     @property
     def full_name(self):
@@ -248,6 +250,8 @@ class Project:
     name: str = STACK
     api_key: str = ""
     """In `.env`, for the variable API_KEY of the web services. They then crash if the variable CRASH is set."""
+    is_tracked: bool = False
+    """Its deployments record `commit`."""
 
     @property
     def commit(self):
@@ -273,8 +277,11 @@ class Project:
         keys |= {service.logs for service in self.services}
         volumes = sorted(keys - {"", ANONYMOUS})
         entries = {service.name: service.compose_entry(directory, self.services) for service in self.services}
-        for service in self.with_role("web") if self.api_key else ():
-            entries[service.name]["environment"] |= {"API_KEY": "${API_KEY}", "BROKEN": "${CRASH:-}"}
+        for service in self.services if self.api_key else ():
+            if service.role == "web" or service.uses_values:
+                entries[service.name]["environment"] |= {"API_KEY": "${API_KEY}", "BROKEN": "${CRASH:-}"}
+            if service.uses_values:
+                entries[service.name]["environment"]["SPARE"] = "${SPARE:-}"
         return {
             "name": STACK,
             "services": entries,

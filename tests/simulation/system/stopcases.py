@@ -235,6 +235,22 @@ async def a_restored_site_keeps_its_stopped_services_and_their_data(user):
     assert world.containers("shop_store")
 
 
+async def a_restoration_does_not_start_a_stopped_service_that_was_pruned(user):
+    world, web = user.world, Service("web", "web")
+    await _begin(user, web, TICK)
+    await stop(user, "shop_tick")
+    events = _record_events(world)
+    world.project = Project((replace(web, build=2, broken=True),))
+    failed = await world.shoal("deploy", TIMEOUT, "--atomic", "--prune")
+    assert "create service shop_tick" in failed.output, failed.output
+    assert "shop was restored" in failed.output, failed.output
+    await world.sleep(150)
+    assert ("started", "shop_tick") not in events
+    assert "stopped since" in await _succeeds(world, "status", "shop_tick")
+    world.project = Project((web, TICK))
+    await _starts(user, "shop_tick")
+
+
 CASES = {
     case.__name__: case
     for case in (
@@ -243,6 +259,7 @@ CASES = {
         a_deployment_updates_a_stopped_service_and_names_it,
         a_version_that_fails_at_the_start_is_rolled_back_and_fails_the_command,
         no_plan_starts_a_service_in_place_of_a_stopped_one_or_waits_for_it,
+        a_restoration_does_not_start_a_stopped_service_that_was_pruned,
         the_data_of_a_stopped_service_can_be_moved_and_restored,
         shared_data_is_backed_up_after_each_stopped_user,
         a_restored_site_keeps_its_stopped_services_and_their_data,

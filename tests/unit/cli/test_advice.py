@@ -85,11 +85,6 @@ def test_a_service_of_a_file_is_changed_in_its_file():
     )
 
 
-def test_an_accepted_risk_has_no_advice_against_it():
-    text = hints.describe_accepted("db: new is empty. To keep the data, mount old")
-    assert text == "db: new is empty (accepted with --allow-empty-volumes)"
-
-
 @pytest.mark.parametrize(("labels", "changed"), [({SCHEDULE: "@daily"}, []), ({}, ["report"])])
 def test_a_scheduled_run_is_no_change_in_the_history(labels, changed):
     old, new = (ServiceSpec(name="report", labels=labels, task_template=TaskSpec(force_update=run)) for run in (6, 7))

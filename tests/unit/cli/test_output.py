@@ -3,6 +3,7 @@
 import io
 import os
 import pty
+import threading
 import tracemalloc
 
 import pytest
@@ -13,10 +14,11 @@ from api.types import lenient
 from api.types.logs import LogBatchView, LogLineView
 from api.types.swarm import ServiceSpec
 from cli import output
-from cli.progress import Progress
+from cli.progress import Progress, show_steps
 from cli.swarm.common.times import since_of
 from cli.swarm.forward import ports_of
 from cli.swarm.logs import Joiner
+from tests.support.waiting import DEADLINE_S
 
 SPEC = """{"Labels": {"shoal.backup.repository": "rest:https://me:%s@host/", "app.token": "%s"},
 "TaskTemplate": {"LogDriver": {"Name": "splunk", "Options": {"splunk-token": "%s"}}, "ContainerSpec": {
@@ -79,6 +81,28 @@ def test_progress_is_redrawn_on_a_terminal(terminal):
         assert b" a 0/1 (" in read_until(b" s)\r\n")
         progress.show("a 1/1")
     read_until(b"\x1b[1A\r\x1b[Ja 1/1\r\n")
+
+
+def test_a_printed_line_stays_above_the_redrawn_ones(terminal):
+    screen, stream = terminal
+    with Progress(stream) as progress:
+        progress.print("a | migrated")
+        progress.show("a 1/1")
+    assert b"a | migrated\r\n" in os.read(screen, 4096).partition(b"a 1/1")[0]
+
+
+def test_each_step_of_a_long_request_is_printed_once(monkeypatch, capsys):
+    monkeypatch.setattr("cli.progress.STEP_S", 0.001)
+    steps, has_read_all = ["", "fetching", "fetching", "compiling"], threading.Event()
+
+    def read_step():
+        if not steps:
+            has_read_all.set()
+        return steps.pop(0) if steps else ""
+
+    with show_steps(read_step):
+        assert has_read_all.wait(DEADLINE_S)
+    assert capsys.readouterr().err == "fetching\ncompiling\n"
 
 
 def test_the_end_of_a_long_hint_is_visible_while_the_command_waits(terminal):

@@ -75,3 +75,17 @@ def test_a_damaged_configuration_does_not_select_this_host(tmp_path):
     (tmp_path / "config.json").write_text('{"currentContext": "other",')
     with pytest.raises(InvalidArgument, match=r"config\.json"):
         resolve(environment={"DOCKER_CONFIG": str(tmp_path)})
+
+
+def test_a_client_without_a_swarm_names_the_command_that_creates_one(tmp_path, monkeypatch, capsys):
+    default = f"unix://{tmp_path}/run/shoal.sock"
+    for module in ("api.client.target", "cli.swarm.common.connection"):
+        monkeypatch.setattr(f"{module}.DEFAULT_HOST", default)
+    for variable in ("DOCKER_HOST", "DOCKER_CONTEXT"):
+        monkeypatch.delenv(variable, raising=False)
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    assert main(["ls"]) == 1
+    assert "run shoal node add USER@HOST" in capsys.readouterr().err
+    (tmp_path / "run").mkdir()  # a node whose daemon is stopped
+    assert main(["ls"]) == 1
+    assert "node add" not in capsys.readouterr().err

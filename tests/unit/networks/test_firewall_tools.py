@@ -183,26 +183,26 @@ def test_consecutive_ports_on_the_same_nodes_are_one_line():
     common = [f"{number}/udp" for number in range(9999, 10101)]
     nodes = [closed("m1", *common, "10101/udp", "9998/tcp", "10000/tcp"), closed("w1", *reversed(common))]
     assert list_lines(nodes) == [
-        ("port 9998/tcp on m1", "ufw allow 9998/tcp"),
-        ("port 10000/tcp on m1", "ufw allow 10000/tcp"),
-        ("port range 9999-10100/udp on m1, w1", "ufw allow 9999:10100/udp"),
-        ("port 10101/udp on m1", "ufw allow 10101/udp"),
+        ("port 9998/tcp on m1", "sudo ufw allow 9998/tcp"),
+        ("port 10000/tcp on m1", "sudo ufw allow 10000/tcp"),
+        ("port range 9999-10100/udp on m1, w1", "sudo ufw allow 9999:10100/udp"),
+        ("port 10101/udp on m1", "sudo ufw allow 10101/udp"),
     ]
 
 
 def test_a_range_opens_no_port_of_another_service():
     assert list_lines([closed("m1", "80/tcp", "81/tcp", "82/tcp")], {"80/tcp", "81/tcp"}) == [
-        ("port range 80-81/tcp on m1", "ufw allow 80:81/tcp")
+        ("port range 80-81/tcp on m1", "sudo ufw allow 80:81/tcp")
     ]
 
 
 def test_a_node_of_the_last_release_has_a_line_for_each_port():
     commands = [command for _, command in list_lines([closed("m1", "80/tcp", "81/tcp", has_ranges=False)])]
-    assert commands == ["ufw allow 80/tcp", "ufw allow 81/tcp"]
+    assert commands == ["sudo ufw allow 80/tcp", "sudo ufw allow 81/tcp"]
 
 
 def test_a_route_with_https_needs_the_port_for_http_too():
     node = closed("m1", "80/tcp")
     node.filtered[0].redirects_to = "443/tcp"
-    assert list_lines([node], {"443/tcp"}) == [("port 80/tcp on m1", "ufw allow 80/tcp")]
+    assert list_lines([node], {"443/tcp"}) == [("port 80/tcp on m1", "sudo ufw allow 80/tcp")]
     assert list_lines([node], {"8080/tcp"}) == []

@@ -56,7 +56,7 @@ def test_messages_name_the_nodes_and_the_command():
     closed = [FilteredPort(port=port, command=f"ufw allow {port}") for port in ("80/tcp", "53/udp")]
     nodes = [NodeFirewall(node=name, filtered=closed) for name in ("m1", "w1")]
     assert firewalls.describe_filtered([*nodes, NodeFirewall(node="w2")], ["80/tcp"]) == [
-        "port 80/tcp is not open to everyone on m1, w1. If it should be, run there: ufw allow 80/tcp"
+        "port 80/tcp is not open to everyone on m1, w1. If it should be, run there: sudo ufw allow 80/tcp"
     ]
     findings = list(diagnose_published_ports(nodes[:1]))
     assert [finding.level for finding in findings] == ["warning"] * 2
@@ -73,8 +73,8 @@ def test_messages_name_what_concerns_all_ports_of_a_node():
     ]
     assert firewalls.describe(nodes[:1]) == []
     assert firewalls.describe(nodes) == [
-        "published ports are closed to other machines on w1: run shoal doctor there",
-        "the chain inet host pass may drop packets for published ports on w2: run shoal doctor there",
+        "published ports are closed to other machines on w1: run sudo shoal doctor there",
+        "the chain inet host pass may drop packets for published ports on w2: run sudo shoal doctor there",
         "the firewall could not be checked on w3, w4 (w3: it is down), so ports may be closed there",
     ]
     closed, unchecked = diagnose_published_ports(nodes[:1], nodes)

@@ -49,3 +49,8 @@ def test_only_the_newest_process_lets_requests_wait_and_only_behind_their_checks
     assert config.place_holds(desired, {waiting.BACKEND}) == {pool: (waiting.BACKEND, waiting.PASS_ON)}
     assert config.place_holds(desired, {"b0"}) == {}  # a process of release 0.10.0
     assert waiting.parse_marks(config.map_entries(desired, {}, {pool: (own, 500)}).values()) == {pool: 500}
+
+
+def test_a_hold_is_reported_until_its_end():
+    holds = Holds(ends_s={"shop": 100})
+    assert (holds.list_services(99), holds.list_services(100)) == (["shop"], [])

@@ -279,4 +279,4 @@ def test_the_grant_has_no_value():
 
 async def test_a_refused_restore_names_who_can_make_one(tmp_path):
     async with granted_world(tmp_path) as world:
-        await world.refuses("POST", "/swarm/volumes/restore", {"Name": "shop_web"}, saying="Ask an administrator")
+        await world.refuses("POST", "/swarm/volumes/restore", {"Name": "shop_web"}, saying="An administrator can")

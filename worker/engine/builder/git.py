@@ -132,7 +132,7 @@ async def _run_git(git: str, directory: Path, *args: str, more: Mapping[str, str
     }
     sandbox = _make_sandbox(directory, environment.get("SSH_AUTH_SOCK"))
     if shutil.which("bwrap") is None:
-        raise NotSupported("git needs its sandbox, but bubblewrap is not installed (apt install bubblewrap)")
+        raise NotSupported("git needs its sandbox, but bubblewrap is not installed (sudo apt install bubblewrap)")
     async with bubblewrap.sandbox_command(git, args, sandbox) as command:
         return await _communicate(command.argv, directory, environment, command.descriptors)
 

@@ -130,7 +130,7 @@ def _rebuild_from_mirror(
         f" ({detail})" if detail else "",
         kept[0] if kept else "nothing",
         " ".join(f"{table}:{number}" for table, number in sorted(counts.items())) or "nothing",
-        "" if whole else " (something may be missing: nothing unknown is removed, see `shoal recover`)",
+        "" if whole else " (something may be missing: nothing unknown is removed, see `sudo shoal recover`)",
     )
     return Recovery(
         file=str(path),

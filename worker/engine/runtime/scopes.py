@@ -140,7 +140,7 @@ async def _enter_scope(systemd: dbus.Connection, scope: Scope, pid: int) -> bool
         started = False
     if not await _is_active(systemd, scope):
         if started:
-            raise dbus.CallError("", f"the unit failed; see journalctl -u {scope.name} -u {scope.slice}")
+            raise dbus.CallError("", f"the unit failed; see sudo journalctl -u {scope.name} -u {scope.slice}")
         return False
     try:
         if has_cgroup_v2():

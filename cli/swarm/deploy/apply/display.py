@@ -1,17 +1,18 @@
 """The lines that show how far a deployment is."""
 
+from collections.abc import Iterable
 from typing import Final
 
 from api.rules.rollout import oldtasks
 from api.rules.rollout.crashes import WORKER_S
 from api.rules.rollout.state import DeploymentState, Stage
 from api.types.progress import Phase
-from cli import output
 from cli.progress import Progress
 from cli.swarm.deploy.apply.rollout import Rollout
 from cli.swarm.deploy.progress import describe_task_reason
 
 HAS_ENDED: Final = 'exited with 0, and is restarted. If it should run only once, set restart: "no"'
+QUIET_S: Final = 5.0
 WAY_OUT_S: Final = 30.0
 """Most programs have started by then, so they get no advice to give up."""
 
@@ -23,7 +24,7 @@ class Display:
         self._watch_s = 0.0
         # Only the user can tell a broken version from one that starts slowly. A second rollback would bring the
         # rejected version back.
-        command = output.with_target(f"shoal rollback {self._stack.name}")
+        command = f"shoal rollback {self._stack.name}"
         self._way_out = (
             "" if self._stack.is_rollback else f"if it is not starting or migrating, press Ctrl-C, and run {command}"
         )
@@ -40,6 +41,11 @@ class Display:
             self._progress.show(f"waiting for the old tasks of {', '.join(names)} to exit", "old tasks")
         self._progress.show(self._describe_addresses(state, now), "addresses")
 
+    def show_output(self, lines: Iterable[tuple[str, str]]) -> None:
+        """`lines`: each with its service."""
+        for name, line in lines:
+            self._progress.print(f"{name:<{self._width}}  {line}")
+
     def _show_service(self, state: DeploymentState, name: str, now: float) -> None:
         show, label = self._progress.show, f"{name:<{self._width}} "
         watch, service, progress = self._rollout.watches[name], state.services[name], self._rollout.seen[name].progress
@@ -50,7 +56,10 @@ class Display:
         is_slow = watch.is_awaited and service.phase is Phase.WORKING
         is_slow = is_slow and any(task.status.err for task in progress.starting)
         limit = f" (waiting up to {state.terms.timeout_s:g} s)" if is_slow else ""
-        show(f"{label} {text}{'' if watch.sent else ' (unchanged)'}{limit}", name, done=is_done)
+        # A log keeps every line, so it does not get the first steps of a start that goes well.
+        is_early = service.phase is Phase.WORKING and not is_slow and now - service.sent_at < QUIET_S
+        if self._progress.is_redrawn or not is_early:
+            show(f"{label} {text}{'' if watch.sent else ' (unchanged)'}{limit}", name, done=is_done)
         may_give_up = is_slow and watch.sent and not state.terms.services[name].is_new
         is_due = may_give_up and self._way_out and now - service.sent_at > WAY_OUT_S
         show(f"{label} {self._way_out}" if is_due else "", f"{name} is slow", done=True)

@@ -15,6 +15,7 @@ from api.rules.rollout.state import Ask, Complete, Observations, Question, Stage
 from api.types.progress import Phase
 from cli.progress import Progress
 from cli.swarm.deploy.apply.display import Display
+from cli.swarm.deploy.apply.joboutput import JobOutput
 from cli.swarm.deploy.apply.probes import Prober
 from cli.swarm.deploy.apply.rollout import Rollout
 from cli.swarm.deploy.progress import is_changing_data, is_listening
@@ -24,6 +25,7 @@ class Driver:
     def __init__(self, client: Client, rollout: Rollout, terms: Terms, prober: Prober | None = None) -> None:
         """`prober`: needed if the terms have addresses."""
         self._client, self._prober = client, prober
+        self._jobs = JobOutput(client)
         self.rollout = rollout
         self.state = decide.begin(terms, time.monotonic())
         self.error: ShoalError | None = None
@@ -63,6 +65,8 @@ class Driver:
                 if isinstance(step, Ask):
                     seen = replace(seen, answers={**seen.answers, (step.question, step.service): self._answer(step)})
                     continue
+                is_last = not isinstance(step, Wait | Complete)
+                display.show_output(self._jobs.read(self.rollout, time.monotonic(), is_last=is_last))
                 display.show(self.state, time.monotonic())
                 if not isinstance(step, Wait | Complete):
                     return step

@@ -10,18 +10,19 @@ from api.errors import ShoalError
 from api.rules.labels import accesscontrol
 from api.rules.labels.httplabels import is_on_ingress
 from api.rules.rollout.reasons import ALLOW_BROKEN, Code, Line, Reason
+from api.rules.wording.taskerrors import describe_error
 from api.rules.wording.waits import has_code
 from api.types import waits
 from api.types.container import ContainerBrief
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from api.types.victims import HOST_OUT_OF_MEMORY
-from api.wire.stdcopy import Deframer
 from cli.output import LOG_PREFIX
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply.driver import Driver
 from cli.swarm.deploy.apply.failure import indent, list_lines
+from cli.swarm.deploy.apply.joboutput import read_output
 from cli.swarm.deploy.apply.rollout import Rollout
 from cli.swarm.deploy.progress import describe_task_reason
 from cli.swarm.deploy.swarm import to_deployed
@@ -109,9 +110,11 @@ def _explain_task(client: Client, task: TaskView) -> Iterator[Line]:
         with contextlib.suppress(ShoalError):
             node = f" on {client.get(f'/nodes/{task.node_id}', NodeView).shown_name}"
     if task.status.err and task.status.state != "complete":
-        yield Line(f"task {task.id}{node}: ", task.status.err, f". Hint: {task.hint}" if task.hint else "")
+        yield Line("", describe_error(task.status.err), f" (task {task.id}{node})")
+        if task.hint:
+            yield Line(f"Hint: {task.hint}")
     else:
-        yield Line(f"task {task.id}{node}: {describe_task_reason(task)}")
+        yield Line(f"{describe_task_reason(task)} (task {task.id}{node})")
     if not task.status.container_status:
         return
     with contextlib.suppress(ShoalError):
@@ -141,9 +144,7 @@ def _describe_output(client: Client, services: Iterable[str]) -> list[Line]:
 def _read_log(client: Client, task: TaskView) -> list[Line]:
     """Returns the end of the task's output, or nothing if its node is unreachable."""
     try:
-        data = client.request("GET", f"/tasks/{task.id}/logs", stdout=1, stderr=1, tail=LOG_LINES)
-        if not task.spec["ContainerSpec"].get("TTY"):
-            data = b"".join(piece for _, piece in Deframer().receive_data(data))
+        text = read_output(client, task, LOG_LINES)
     except ShoalError, ValueError:
         return []
-    return [Line(LOG_PREFIX, line, is_log=True) for line in data.decode(errors="replace").splitlines()]
+    return [Line(LOG_PREFIX, line, is_log=True) for line in text.splitlines()]

@@ -3,17 +3,20 @@
 import contextlib
 from collections.abc import Collection
 
+from msgspec.structs import replace
+
 from api.client.client import Client
 from api.errors import ShoalError
 from api.rules.rollout.reasons import Code, Line
 from api.rules.rollout.state import Fail, Observations
+from api.types.labels import AFTER
 from api.types.mountsharing import has_writable_data
 from api.types.stacks import Result, StackHistory
 from api.types.swarm import ServiceSpec
 from cli import output
 from cli.swarm.deploy.apply.driver import Driver
 from cli.swarm.deploy.apply.explain import explain
-from cli.swarm.deploy.apply.failure import Explained, describe_failed_restoration, list_lines
+from cli.swarm.deploy.apply.failure import Explained, describe_failed_restoration, indent, list_lines
 from cli.swarm.deploy.apply.handover import has_started
 from cli.swarm.deploy.apply.interruptions import has_left_data, undo_interrupted
 from cli.swarm.deploy.apply.leftstate import find_updated
@@ -29,8 +32,9 @@ from cli.swarm.deploy.plan import replacement
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.planner import Planner
 from cli.swarm.deploy.plan.revert import is_migration, specs_before_deployment
+from cli.swarm.deploy.plan.specstack import build_stack
 from cli.swarm.deploy.progress import is_listening
-from cli.swarm.deploy.selection import with_dependencies
+from cli.swarm.deploy.selection import select_services, with_dependencies
 from cli.swarm.deploy.swarm import services_of
 
 
@@ -65,9 +69,47 @@ class Recovery:
             self.left = dict.fromkeys(self._plan.changed | self._failed.removed, Code.RESTORATION_FAILED) | self.left
             return Result.FAILED, describe_failed_restoration(self._name, list_lines(again))
         report += [line for lines in kept.values() for line in lines]
+        jobs = self._restore_values_of_jobs() if self._plan.stack.is_patch else []
+        restored = f"was restored, apart from {'data' if self._plan.stack.is_patch else 'jobs and data'}"
         if report:
-            return Result.FAILED, [*report, Line(f"the rest of {self._name} was restored, apart from jobs and data")]
-        return Result.REVERTED, [Line(f"{self._name} was restored, apart from jobs and data")]
+            return Result.FAILED, [*report, *jobs, Line(f"the rest of {self._name} {restored}")]
+        return Result.REVERTED, [*jobs, Line(f"{self._name} {restored}")]
+
+    def _restore_values_of_jobs(self) -> list[Line]:
+        """After a failed `shoal env set`, a job would keep the rejected value for its next run. An update runs a job,
+        but this is the same program with the values that it had. It comes last, so that no service waits for it."""
+        sent = {name: spec for name, spec in self._failed.submitted.items() if is_migration(spec)}
+        if not sent:
+            return []
+        try:
+            current = services_of(self._client, self._name)
+            earlier = {spec.name: spec for spec in self._before.present}
+            jobs = {
+                name
+                for name in sent.keys() & current.keys() & earlier.keys()
+                if not changes_by_others(current[name], self._plan.current[name], sent[name])
+            }
+            specs = []
+            for spec in history_of(self._client, self._name).present:
+                labels = earlier.get(spec.name, spec).labels
+                # The restoration has ended each wait for a job that had failed.
+                waits = {AFTER: labels[AFTER]} if AFTER in labels else {}
+                specs.append(earlier[spec.name] if spec.name in jobs else replace(spec, labels=spec.labels | waits))
+            waiting = {
+                spec.name
+                for spec in specs
+                if spec.name in current and spec.labels.get(AFTER) != current[spec.name].spec.labels.get(AFTER)
+            }
+            whole = replace(build_stack(self._name, specs, specs), is_patch=True, is_rollback=True)
+            plan = self._planner.plan(select_services(whole, jobs | waiting), current, [], is_restore=True)
+            self._lock.confirm()
+            self._roll_out(plan)
+        except ShoalError as error:
+            return [
+                Line(f"the run of {', '.join(sorted(sent))} with the earlier values has failed"),
+                *indent(list_lines(error)),
+            ]
+        return [Line(f"{name}: has run again with the earlier values") for name in sorted(jobs - plan.stopped)]
 
     def restore_some(self, failure: Fail, *, settles_removals: bool) -> list[Line]:
         """Rolls the services back that the failure names, as after a failed update."""

@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import urlsplit
 
+from api.client import sshconfig
 from api.client.client import Client
 from api.errors import ShoalError
 from api.rules.labels import httplabels, publishing
@@ -15,17 +16,19 @@ from api.rules.rollout.addresscheck import CERTIFICATE_S
 from api.rules.rollout.addresses import describe_result
 from api.types.firewall import NodeFirewall
 from api.types.httpproxy import CertificateReport, RouteReport
+from api.types.labels import PORT_CHECK
 from api.types.mountsharing import has_writable_data
-from api.types.readiness import UrlResponse
+from api.types.readiness import PortRequest, PortResponse, UrlResponse
 from api.types.servicestatus import ServiceReport
-from api.types.swarm import ServiceSpec
+from api.types.swarm import PortConfig, ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView
+from base import decoding
 from cli.swarm.common import firewalls
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply import stops
-from cli.swarm.deploy.model import Stack, mounts_of
+from cli.swarm.deploy.model import StackService, mounts_of
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job
 from cli.swarm.deploy.swarm import replicas_of
@@ -47,11 +50,10 @@ _REASONS: Final = {
 Row = tuple[str, str]
 
 
-def report(
-    client: Client, stack: Stack, changed: Collection[str], new_tasks: Collection[str], *, waits: bool
-) -> list[Row]:
+def report(client: Client, plan: Plan, new_tasks: Collection[str], *, waits: bool) -> list[Row]:
     """Returns subjects, each with its state. An error only shortens the report. `new_tasks`: their IDs. `waits`: as
     `_fetch_responses`."""
+    stack, changed = plan.stack, plan.changed - plan.stopped
     poll = Poll(CERTIFICATE_S if waits else 0)
     read_nodes = cache(partial(client.get, "/nodes", list[NodeView]))
     read_firewalls = cache(partial(firewalls.read, client))
@@ -61,27 +63,30 @@ def report(
     killed: list[Callable[[], list[Row]]] = []
     for service in stack.services:
         spec, is_changed = service.spec, service.spec.name in changed
-        if has_writable_data(mounts_of(spec)) and not spec.mode.is_job:
+        if has_writable_data(mounts_of(spec)) and not spec.mode.is_job and is_changed:
             data.append(partial(_data_nodes, client, spec.name, read_nodes))
         if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
             ports.append(partial(_published_ports, client, spec.name, read_firewalls))
+            if spec.name not in plan.current and not httplabels.routes(spec.labels):
+                urls.append(partial(_port_urls, client, service, read_nodes))
             if is_changed and replicas_of(spec, None) and not spec.mode.is_job:
                 ports.append(partial(_closed_ports, client, spec.name))
         if httplabels.routes(spec.labels):
             urls.append(partial(_urls, client, spec, new_tasks, poll))
         if is_changed and stops.takes_requests(spec):
             killed.append(partial(_killed_tasks, client, spec))
-    parts = [*data, *urls, *ports, *killed]
-    rows = []
+    parts = [*data, *ports, *killed, *urls]
+    rows: list[Row] = []
+    last: list[Row] = []
     with client.read_ahead([*parts, *([read_nodes] if data else ()), *([read_firewalls] if urls else ())]):
         for part in parts:
             with contextlib.suppress(ShoalError):
-                rows += part()
-        if proxy_ports := {_name_port_of(subject) for subject, _ in rows if "://" in subject}:
+                (last if part in urls else rows).extend(part())
+        if proxy_ports := {_name_port_of(subject) for subject, _ in last if "://" in subject}:
             rows += [("routes", line) for line in firewalls.describe_filtered(read_firewalls(), proxy_ports)]
         if ports or proxy_ports:
             rows += [("firewall", line) for line in firewalls.describe_nodes(read_firewalls())]
-    return rows
+    return [*rows, *last]
 
 
 def list_idle(plan: Plan) -> Iterator[Row]:
@@ -211,6 +216,38 @@ def _published_ports(client: Client, service: str, read_firewalls: Callable[[], 
     names = {f"{port.get('PublishedPort', 0)}/{port.get('Protocol', 'tcp')}" for port in view.endpoint.ports or ()}
     filtered = firewalls.describe_filtered(read_firewalls(), names)
     return [*_describe_ports(view), *((service, line) for line in filtered)]
+
+
+def _port_urls(client: Client, service: StackService, read_nodes: Callable[[], list[NodeView]]) -> list[Row]:
+    """For a new service without a route: the URL of each port that responds to HTTP."""
+    spec = service.spec
+    if spec.labels.get(PORT_CHECK) == "false" or not spec.on_mesh or spec.mode.is_job:
+        return []
+    view = client.get(service_path(spec.name), ServiceView)
+    published = decoding.convert(view.endpoint.ports or [], list[PortConfig])
+    # A port with an address of its own may not be reachable at the manager's.
+    ports = [
+        port
+        for port in publishing.choose_ports_to_try(spec.labels, published)
+        if port not in publishing.values_by_port(spec.labels)
+    ]
+    if not ports:
+        return []
+    responses = client.post(f"{service_path(spec.name)}/port-responses", list[PortResponse], PortRequest(ports=ports))
+    host = _name_host(client, read_nodes())
+    return [
+        (spec.name, f"responds at http://{host}:{response.port}") for response in responses if response.status and host
+    ]
+
+
+def _name_host(client: Client, nodes: Sequence[NodeView]) -> str:
+    """The user reaches the client's manager, whereas the nodes' own addresses may be private."""
+    host = client.target.url.hostname or ""
+    if client.target.url.scheme == "ssh":
+        host = sshconfig.find_host_name(host)
+    elif client.target.is_local:
+        host = next((node.status.addr or "" for node in nodes if node.status.state == "ready"), "")
+    return f"[{host}]" if ":" in host else host
 
 
 def _describe_ports(view: ServiceView) -> Iterator[tuple[str, str]]:

@@ -63,7 +63,7 @@ def check_variables(
         flags = " ".join(dict.fromkeys(f"{ALLOW_UNSET}={name}" for name, _ in refusals))
         remedy = "Set each variable, or pass --env-file"
         if history.has_values:
-            remedy = "Store each variable with shoal env set"
+            remedy = "Store each variable with shoal env set NAME"
         texts = dict.fromkeys(text for _, text in refusals)
         raise refusal(reason, texts, f"{remedy}. To go on without them, pass {flags}")
     # One that only a service outside this deployment uses has yet to be accepted.

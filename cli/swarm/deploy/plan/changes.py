@@ -22,13 +22,19 @@ from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView, SpecView
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
-from cli.swarm.deploy.model import File, StackService
+from cli.swarm.deploy.model import IMAGE_ID, File, StackService
 from cli.swarm.deploy.plan import plantext
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.progress import is_stuck
 from cli.swarm.deploy.swarm import list_versions, read_existing, replicas_of
 
 ALLOW_UNKNOWN_LABELS: Final = "--allow-unknown-labels"
+
+
+def _has_other_build(before: ServiceSpec, after: ServiceSpec) -> bool:
+    old, new = before.task_template, after.task_template
+    is_same_name = old.container_spec.image == new.container_spec.image
+    return is_same_name and old.container_spec.labels.get(IMAGE_ID) != new.container_spec.labels.get(IMAGE_ID)
 
 
 class Comparison:
@@ -123,6 +129,8 @@ class Comparison:
                     else ""
                 )
             )
+            if len(details) == 1 and before and after and _has_other_build(before, after):  # the usual update
+                lines[-1] += f" ({details.pop().strip()})"
             lines += details
             if change.kind == "services" and change.verb != "remove":
                 lines += self._format_details(result, show_values=show_values)

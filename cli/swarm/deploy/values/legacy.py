@@ -44,7 +44,7 @@ def refuse_older_values(
         names, export = sorted(paths), format_command("export", checkout.stack, "NEW_DIRECTORY")
         keep_live_values = [
             f"If the local files have the live values, keep those: {checkout.format_import(names)}",
-            "An import removes nothing, so remove the variables that the local files lack with shoal env unset",
+            "An import removes nothing, so remove the variables that the local files lack with shoal env unset NAME",
         ]
         if not all(map(os.path.isfile, names)):
             keep_live_values = ["To keep the live values, deploy once from the clone that has deployed them"]

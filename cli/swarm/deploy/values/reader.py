@@ -24,7 +24,9 @@ from cli.swarm.deploy.values.root import find_root, list_recorded_files
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key, is_compose_setting
 from cli.swarm.deploy.values.uses import find_uses
 
-CONFIRM: Final = "Check each one with shoal env get. To confirm it, an administrator stores it again with shoal env set"
+CONFIRM: Final = (
+    "Check each one with shoal env get NAME. To confirm it, an administrator stores it again with shoal env set NAME"
+)
 
 
 class Reader:
@@ -40,7 +42,7 @@ class Reader:
         if options.env_file:
             raise InvalidArgument(
                 f"nothing was deployed: the swarm stores the values of {stack}, so --env-file would replace them. "
-                "Change one with shoal env set, or name the stack that the file is for"
+                "Change one with shoal env set NAME, or name the stack that the file is for"
             )
         self.stored = stored
         self.notes: list[str] = []

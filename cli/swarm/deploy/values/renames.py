@@ -138,7 +138,9 @@ def refuse_replacements(checkout: Checkout, replacements: Iterable[Replacement],
                 lines.append(f"If {old} was renamed, keep its values: {move}")
         paths = dict.fromkeys(os.path.relpath(new) for _, new in found)
         lines.append(f"To store the local values instead, run {checkout.format_import(paths)}")
-        lines.append("Remove a replaced file with shoal env unset after that, so that no older clone can deploy it")
+        lines.append(
+            "Remove a replaced file with shoal env unset FILE after that, so that no older clone can deploy it"
+        )
     lines.append("To drop a stored file, deploy once without the other one")
     raise InvalidArgument("\n".join(lines))
 

@@ -16,7 +16,7 @@ from cli.swarm.deploy.values import requests, returns
 from cli.swarm.deploy.values.patch import find_password_files
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key
 
-_STORED_AGAIN: Final = "is stored again. shoal env get --previous prints the new one"
+_STORED_AGAIN: Final = "is stored again. shoal env get NAME --previous prints the new one"
 
 
 def restore_values(

@@ -148,7 +148,7 @@ def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
         if named := [name for name in unknown if copies.is_only_in_history(plan, name)]:
             text = f"{describe_place(named[0])} may be on {plan.node_names(plan.survey.silent)}, which did not respond"
             plan.refuse_unless_allowed(
-                group, text, "Start that node, or remove it with shoal node remove", places=named
+                group, text, "Start that node, or remove it with shoal node remove NODE", places=named
             )
         elif paths := [name for name in unknown if is_path(name)]:
             # When that node returns, it reports its volumes, but not its directories.
@@ -201,7 +201,7 @@ def _waits_for_lost_data(choices: Choices, group: Sequence[Planned]) -> bool:
         if lost and len(lost) == len(rows) and any(stays_with_data(service.spec.labels) for service in group):
             for service in group:
                 plan.warn(
-                    service, f"waits, because volume {name} is on a node that has left the swarm. See shoal doctor"
+                    service, f"waits, because volume {name} is on a node that has left the swarm. See sudo shoal doctor"
                 )
                 choices.locate(service, lost[0].node_id)
             return True

@@ -111,5 +111,5 @@ def test_expiring_certificates_are_reported(begins: float, ends: float, swarm: b
 
 def test_a_finding_is_one_line() -> None:
     found = bad(replace(WELL, runtime=Runtime("crun", "", "")))
-    expected = "fault    runtime: crun is not installed, so containers cannot start. Hint: apt install crun"
+    expected = "fault    runtime: crun is not installed, so containers cannot start. Hint: sudo apt install crun"
     assert as_text(found) == expected

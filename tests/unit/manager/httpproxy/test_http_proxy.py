@@ -291,6 +291,9 @@ async def test_the_waits_and_errors_of_all_proxies_are_reported() -> None:
     proxy = ProxyUsage(held={service.id: held}, task_errors={"t1": 2, "of-another-service": 1})
     usages = {node.id: NodeUsage(http_proxy=proxy) for node in nodes}
     assert route_report(store.view(), service, usages, 0).task_errors == {"t1": 4}
+    assert not route_report(store.view(), service, usages, 0).holds_requests
+    holding = {"n1": NodeUsage(http_proxy=ProxyUsage(holding=[service.id]))}
+    assert route_report(store.view(), service, holding, 0).holds_requests
     (waits,) = [found for found in http_proxy_metrics(store.view(), usages) if found.name == "shoal_proxy_wait_seconds"]
     samples = [(sample.labels.get("le"), sample.value) for sample in waits.samples if sample.labels["node_id"] == "n1"]
     assert samples == [("1.0", 2), ("2.0", 2), ("5.0", 3), ("+Inf", 3), (None, 3), (None, 4.5)]

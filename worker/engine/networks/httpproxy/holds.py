@@ -21,6 +21,10 @@ class Holds:
         self._served = set(served)
         self._ends_s = dict(ends_s or {})
 
+    def list_services(self, now_s: float) -> list[str]:
+        """Returns the IDs of those whose requests wait."""
+        return sorted(service_id for service_id, end_s in self._ends_s.items() if now_s < end_s)
+
     def advance(self, services: Iterable[OverlayService], now_s: float) -> Mapping[str, int]:
         """Returns the end of each present hold, by service ID."""
         latest_s = math.ceil(now_s) + HOLD_S

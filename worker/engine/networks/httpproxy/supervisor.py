@@ -140,6 +140,7 @@ class HttpProxy:
             unreachable=sorted(unreachable),
             routes=self._traffic.report(self._desired.servers),
             held=self._held,
+            holding=self._holds.list_services(time.time()),
             task_errors=self._task_errors.by_task,
         )
 
@@ -515,5 +516,5 @@ def _find_program() -> str:
     """Raises Internal."""
     program = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/local/sbin:/usr/sbin")
     if program is None:
-        raise Internal("haproxy is not installed. Install it on this node: apt install haproxy")
+        raise Internal("haproxy is not installed. Install it on this node: sudo apt install haproxy")
     return program

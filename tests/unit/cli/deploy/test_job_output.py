@@ -1,0 +1,73 @@
+"""A deployment prints each line of a job once, and only so many."""
+
+import contextlib
+from types import SimpleNamespace
+
+import pytest
+
+from api.errors import Unavailable
+from api.types.progress import Phase
+from api.types.swarm import ReplicatedJob, ServiceMode, ServiceSpec
+from cli.swarm.deploy.apply import joboutput
+from cli.swarm.deploy.apply.joboutput import LINES_MAX, WIDTH_MAX, JobOutput
+
+
+class Swarm:
+    """A job with an old task and a new one."""
+
+    def __init__(self):
+        self.log, self.now, self.is_down = "", 0, False
+        self.output = JobOutput(self)
+
+    def timeout(self, seconds):
+        return contextlib.nullcontext()
+
+    def request(self, method, path, *, tail, **query):
+        assert path == "/tasks/new/logs"
+        if self.is_down:
+            raise Unavailable("the node is down")
+        return "".join(self.log.splitlines(keepends=True)[-tail:]).encode()
+
+    def list_tasks(self, client, service):
+        status = SimpleNamespace(container_status=object())
+        return [
+            SimpleNamespace(id=name, status=status, spec={"ContainerSpec": {"TTY": True}}) for name in ("old", "new")
+        ]
+
+    def write(self, text, phase=Phase.WORKING, *, sent=True):
+        self.log += text
+        self.now += 5
+        spec = ServiceSpec(mode=ServiceMode(replicated_job=ReplicatedJob()))
+        watch = SimpleNamespace(
+            id="j", sent=sent, is_awaited=True, planned=spec, change=SimpleNamespace(old_tasks=["old"])
+        )
+        seen = SimpleNamespace(progress=SimpleNamespace(phase=phase))
+        rollout = SimpleNamespace(seen={"migrate": seen}, watches={"migrate": watch})
+        return [line for _, line in self.output.read(rollout, self.now, is_last=False)]
+
+
+@pytest.fixture
+def swarm(monkeypatch):
+    swarm = Swarm()
+    monkeypatch.setattr(joboutput, "tasks_of", swarm.list_tasks)
+    return swarm
+
+
+def test_each_line_is_printed_once_when_it_is_complete(swarm):
+    assert swarm.write("one\r\n\x1b[31mtw") == ["| one"]
+    swarm.is_down = True
+    assert swarm.write("o\n") == []
+    swarm.is_down = False
+    assert swarm.write("three", Phase.DONE) == ["| two", "| three"]
+    assert swarm.write("", Phase.DONE) == []
+
+
+def test_long_output_ends_with_the_command_for_the_rest(swarm):
+    *lines, last = swarm.write(("x" * 1000 + "\n") * (LINES_MAX + 1))
+    assert lines == [f"| {'x' * WIDTH_MAX}..."] * LINES_MAX
+    assert last.endswith("logs migrate has all of it")
+    assert swarm.write("more\n", Phase.DONE) == []
+
+
+def test_a_job_that_does_not_run_again_prints_nothing(swarm):
+    assert swarm.write("one\n", Phase.DONE, sent=False) == []
