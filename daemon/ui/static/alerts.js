@@ -95,7 +95,7 @@ export function alerts({ model, readOnly }) {
           String(receiver.Queued),
           receiver.LastDelivery ? timeOf(receiver.LastDelivery) : "none yet",
         ]),
-        { empty: "Nobody is told of faults. Add a receiver with shoal alerts add." },
+        { empty: "Nobody is told of faults. Add a receiver with shoal alerts add NAME URL." },
       ),
       report.HeartbeatError
         ? el("p.problem", null, `The heartbeat is failing: ${report.HeartbeatError}`)

@@ -38,6 +38,24 @@ def ann(tmp_path):
         yield Clone(found.at("1.44"), tmp_path, "ann", "shop")
 
 
+async def test_the_page_says_that_the_services_run_different_commits(ann):
+    service = "{image: busybox, init: true, command: [sleep, 1d], deploy: {update_config: {monitor: 100ms}}}"
+    text = f"services: {{web: {service}, worker: {service}}}"
+    first = ann.commit({"compose.yaml": text}, "First")
+    ann.deploy()
+    second = ann.commit({"compose.yaml": text.replace("1d", "2d")}, "Second")
+    ann.deploy("shop", "web")
+    async with Browser() as browser:
+        with serve_web_ui(ann.api.path, "--reader") as link:
+            tab = await browser.open(link)
+            await tab.click(".stacks a", "shop")
+            await tab.until(f"{LIVE}.includes('{second} Second (web)')", DEADLINE_S)
+            text = await tab.run(LIVE)
+            assert "the services run different commits" in text
+            assert f"{first} First (worker)" in text
+            assert not tab.complaints
+
+
 async def test_the_page_has_the_commit_its_deployer_and_the_names_of_the_values(ann):
     commit = ann.commit({"compose.yaml": SHOP}, SUBJECT)
     ann.write({".env": "API_KEY=hidden-key\nUNUSED=hidden-too\n", "token.txt": "hidden-token"})

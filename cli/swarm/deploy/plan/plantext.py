@@ -33,10 +33,11 @@ def describe_new_service(
     spec = service.spec
     container = spec.task_template.container_spec
     image = spec.labels.get(IMAGE, container.image)
+    ports = [_port_text(spec, port) for port in _ports_of(spec)]
     values = {
         "image": [f"a build of {image}" if service.build else image],
         "host names": _host_names(spec),
-        "ports": [_port_text(spec, port) for port in _ports_of(spec)],
+        "ports": [_format_names(ports)] if ports else [],
         "volumes": [_mount_text(mount, replicas_of(spec, None)) for mount in mounts_of(spec) if mount.type != "tmpfs"],
         "node": [_node_text(service, nodes)],
     }

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
-from typing import Any
+from typing import Any, Final
 
 from api.errors import InvalidArgument
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
@@ -12,6 +12,8 @@ from cli.swarm.deploy.translate import service
 from cli.swarm.deploy.translate.document import Findings, Section
 from cli.swarm.deploy.translate.files import Files
 from cli.swarm.deploy.translate.projectvolumes import ProjectVolumes
+
+NAME_MAX: Final = 63
 
 
 def translate(name: str, config: Mapping[str, Any], workstation: Workstation) -> tuple[Stack, Findings]:
@@ -29,6 +31,11 @@ def translate(name: str, config: Mapping[str, Any], workstation: Workstation) ->
     ]
     if not services:
         raise InvalidArgument("cannot deploy: the file has no services, or none in the enabled profiles")
+    if long_names := [member.spec.name for member in services if len(member.spec.name) > NAME_MAX]:
+        raise InvalidArgument(
+            f"cannot deploy: {long_names[0]} has more than the {NAME_MAX} characters of a DNS name. Rename the service "
+            "in the file, or choose a shorter name for the stack"
+        )
     built = {with_default_tag(translated.spec.labels[IMAGE]) for translated in services if translated.build}
     afresh = {with_default_tag(translated.spec.labels[IMAGE]) for translated in services if translated.builds_afresh}
     for member in services:

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from api.errors import InvalidArgument
 from api.rules.specs import specdiff
 from api.rules.specs.specparts import with_container
 from api.rules.stacks import revisiondiff
@@ -248,3 +249,15 @@ def test_a_newly_published_port_is_named_as_open(before, after, place):
     old = service_with({"ports": [before]}).spec if before else None
     lines = list(plantext.describe_opened_ports(old, service_with({"ports": [after]}).spec))
     assert lines == ([f"    port 8080 will be open on {place}, unless a firewall closes it"] if place else [])
+
+
+def test_a_long_range_of_ports_is_not_listed():
+    service = service_with({"ports": [{"target": port, "published": str(port)} for port in range(10000, 11501)]})
+    (line,) = [line for line in plantext.describe_new_service(service, NODES) if "ports:" in line]
+    assert line.endswith(f" and {1501 - plantext.NAMES_MAX} more")
+
+
+def test_a_name_that_is_too_long_is_refused_with_advice():
+    assert stack_of({"a" * 61: {}})[0].services
+    with pytest.raises(InvalidArgument, match="choose a shorter name for the stack"):
+        stack_of({"a" * 62: {}})
