@@ -117,6 +117,11 @@ def make_parser() -> argparse.ArgumentParser:
     volumes = commands.add_parser("volumes", help="moves, backups and standby copies of PostgreSQL, beside plain rsync")
     volumes.add_argument("--size", type=positive, default=2000, help="megabytes of the database (default 2000)")
     volumes.add_argument("--turns", type=int, default=3, help="of each figure (default 3)")
+    backups = commands.add_parser("backups", help="the site's first backup, and the CPU time within a freeze")
+    backups.add_argument("--parts", nargs="+", choices=["site", "volumes", "file"], default=["site", "volumes", "file"])
+    backups.add_argument("--services", type=positive, default=20, help="of the site, each with a volume (default 20)")
+    backups.add_argument("--size", type=positive, default=2000, help="megabytes of the large file (default 2000)")
+    backups.add_argument("--turns", type=positive, default=3, help="of each figure (default 3)")
     growth = commands.add_parser("growth", help="cost per service, task and health check at 1x, 3x and 10x the size")
     parts = ["services", "tasks", "overlay", "idle", "logs", "updates"]
     growth.add_argument("--parts", nargs="+", choices=parts, default=parts)
