@@ -1,9 +1,9 @@
 """The target's step before rsync. Afterwards each file of the copy has the source's content, or does not exist.
 
 rsync then only creates what is missing and sets attributes, so it need not decide whether a file has changed.
+It does without `contextlib`, whose imports would take two fifths of each start of the helper.
 """
 
-import contextlib
 import fcntl
 import os
 import shutil
@@ -24,8 +24,10 @@ def remove_outdated(pairs: Iterator[Pair], beat: Callable[[], None]) -> None:
     for wanted, existing in pairs:
         beat()
         if existing is not None and not _is_reusable(existing, wanted):
-            with contextlib.suppress(FileNotFoundError):  # with its directory
+            try:
                 (shutil.rmtree if stat.S_ISDIR(existing.mode) else os.unlink)(b"/" + existing.path)
+            except FileNotFoundError:  # with its directory
+                continue
 
 
 def _is_reusable(existing: Entry, wanted: Entry | None) -> bool:
@@ -49,38 +51,43 @@ def find_outdated(pairs: Iterator[Pair]) -> Iterator[tuple[Entry, bytes]]:
 def fetch(wanted: Entry, local_blocks: bytes, requests: BufferedIOBase, responses: BufferedIOBase) -> None:
     requests.write(wanted.record(local_blocks))
     requests.flush()
-    with _open_for_writing(wanted) as descriptor:
-        blocks.receive(descriptor, wanted.size, responses)
+    _write_file(wanted, lambda descriptor: blocks.receive(descriptor, wanted.size, responses))
 
 
 def clone(wanted: Entry, source_directory: int) -> None:
     """Share the file's blocks with the source, which is on the same file system."""
     if (original := blocks.open_regular(wanted.path, source_directory)) is None:
         return
+
+    def share_blocks(descriptor: int) -> None:
+        os.ftruncate(descriptor, 0)
+        fcntl.ioctl(descriptor, FICLONE, original)
+
     try:
-        with _open_for_writing(wanted) as descriptor:
-            os.ftruncate(descriptor, 0)
-            fcntl.ioctl(descriptor, FICLONE, original)
+        _write_file(wanted, share_blocks)
     finally:
         os.close(original)
 
 
-@contextlib.contextmanager
-def _open_for_writing(wanted: Entry) -> Iterator[int]:
+def _write_file(wanted: Entry, write: Callable[[int], object]) -> None:
     """Sets the attributes too: if rsync changed them, the file would have to be read again."""
     *parents, name = wanted.path.split(b"/")
     path = b""
     for part in parents:
         path += b"/" + part
-        with contextlib.suppress(FileExistsError):
+        try:
             os.mkdir(path, 0o700)
+        except FileExistsError:
+            continue
     path += b"/" + name
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
     try:
-        yield descriptor
+        write(descriptor)
         if wanted.xattrs == NO_XATTRS:  # a new file inherits its directory's default ACL
-            with contextlib.suppress(OSError):  # it has none, or else rsync removes it
+            try:
                 os.removexattr(descriptor, "system.posix_acl_access")
+            except OSError:  # it has none, or else rsync removes it
+                pass
         os.fchown(descriptor, wanted.uid, wanted.gid)
         os.fchmod(descriptor, stat.S_IMODE(wanted.mode))
         os.utime(descriptor, ns=(wanted.mtime_ns, wanted.mtime_ns))
