@@ -132,7 +132,9 @@ class StackService(msgspec.Struct, kw_only=True):
     """The deployment builds its image, for this service or another one."""
     builds_afresh: bool = False
     """Its `build` has `no_cache` or `pull`."""
-    pull: bool = False
+    pull_policy: str = ""
+    is_published: bool = False
+    """It has `build`, but gets the image from its registry."""
     restarts_by_default: bool = False
     """The file has no restart policy for it, so Compose would leave it stopped."""
     container_name: str = ""
@@ -159,6 +161,15 @@ class StackService(msgspec.Struct, kw_only=True):
     """Every plan shows them."""
     risks: list[str] = []
     """Why it might start without the data that it had under Compose."""
+
+    @property
+    def keeps_image(self) -> bool:
+        return self.pull_policy in ("missing", "if_not_present", "never")
+
+    @property
+    def pull(self) -> bool:
+        """Whether each deployment has to look its tag up."""
+        return not self.keeps_image and self.pull_policy not in ("", "build")
 
 
 class Stack(msgspec.Struct, kw_only=True):

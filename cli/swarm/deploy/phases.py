@@ -22,7 +22,6 @@ from cli.swarm.common.compose import Project, references_in
 from cli.swarm.deploy import origin, selection
 from cli.swarm.deploy.checks import assets, differences, grants, hiddenfiles, hostnetworks, members, usedports
 from cli.swarm.deploy.checks.exposure import Exposure
-from cli.swarm.deploy.checks.latest import LatestImages
 from cli.swarm.deploy.checks.variablecheck import check_variables
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import (
@@ -42,7 +41,7 @@ from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.planner import Planner
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
-from cli.swarm.deploy.translate import anonymous, deferred, images, references
+from cli.swarm.deploy.translate import anonymous, deferred, images, references, tags
 from cli.swarm.deploy.translate.builds import build_images
 from cli.swarm.deploy.translate.copies import copy_of
 from cli.swarm.deploy.translate.lookups import ImageLookups
@@ -83,7 +82,8 @@ class FilePhases:
         self._promotion = None if options.images_from is None else Promotion(client, options.images_from)
         self._variables: list[SetVariable] = []
         self._empty_variables: list[str] | None = None
-        self._latest: LatestImages | None = None
+        self._tags = tags.PresentTags(ImageLookups(client))
+        self._pinned: list[ServiceSpec] = []
         self._before_build: dict[str, Deployed] = {}
         self.revision = RevisionBody()
         """What the phases have learned for the history."""
@@ -97,6 +97,12 @@ class FilePhases:
                 raise Conflict(f"nothing was deployed, because {name} is stopped. Run shoal start {name} first")
             workstation = describe_workstation(client, self._project, info, name, current, history, self._options)
         stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._options)
+        if self._promotion is None:
+            entries = self._selected_entries(stack).items()
+            named = {service_name(name, key) for key, entry in entries if entry.get("image") and entry.get("build")}
+            options = self._options
+            images.choose_published(client, stack, named, current, no_build=options.no_build, pull=options.pull)
+            self._ask_registries(stack, {tags.tag_of(old.spec) for old in current.values() if tags.digest_of(old.spec)})
         for service in stack.services:
             spec = service.spec
             if spec.name in history.isolated and not spec.mode.is_job and SCHEDULE not in spec.labels:
@@ -182,10 +188,24 @@ class FilePhases:
 
     def report_other_images(self) -> None:
         """After the deployment, because the last lines are those that people read."""
-        if self._latest is None:
-            return
-        for line in self._latest.describe():
+        for line in self._tags.describe(self._pinned):
             output.print_line(line)
+
+    def _ask_registries(self, stack: Stack, known: Collection[str]) -> None:
+        """About those of the `known` tags for which nothing else asks them, and nothing forbids that."""
+        if not self._options.pull:
+            services = (service for service in stack.services if not service.build and not service.pull_policy)
+            self._tags.ask(
+                tag for service in services if (tag := tags.tag_of(service.spec)) in known and "@" not in tag
+            )
+
+    def _find_digests(
+        self, lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str]
+    ) -> images.Digests:
+        known = images.find_known_digests(lookups, stack, current, builds)
+        self._ask_registries(stack, known)
+        kept = tags.find_kept(stack, {name: service.spec for name, service in current.items()})
+        return images.Digests(known, {tag: self._tags.find_digest(tag) for tag in known.keys() - kept})
 
     def _list_writable_copies(self, stack: Stack, history: StackHistory, current: Collection[str]) -> list[str]:
         """The copies to which the user has agreed. A file that is copied because git tracks it has no such consent."""
@@ -278,7 +298,9 @@ class FilePhases:
             service.spec.name for service in stack.services if promotion and promotion.take_pulled_image(stack, service)
         }
         unpinned = replace(stack, services=[service for service in stack.services if service.spec.name not in taken])
-        lookups = images.prefetch_digests(self._client, unpinned, current, builds, pull=self._options.pull)
+        lookups = ImageLookups(self._client)
+        digests = self._find_digests(lookups, unpinned, current, builds)
+        images.prefetch_digests(lookups, unpinned, current, builds, digests, pull=self._options.pull)
         anonymous.prefetch_volumes_in_use(lookups, stack, current)
         networks, nodes = _read_networks_and_nodes(self._client)
         exposure = Exposure(stack, current, networks)
@@ -288,7 +310,7 @@ class FilePhases:
             before = current.get(service.spec.name)
             if service.spec.name not in taken:
                 self._planner.standing_notes.append(
-                    images.pin(lookups, service, before, builds, pull=self._options.pull)
+                    images.pin(lookups, service, before, builds, digests, pull=self._options.pull)
                 )
             with deferred.container_labels(service, before):
                 self._planner.standing_notes += deferred.name_anonymous_volumes(lookups, service, before, last_specs)
@@ -303,8 +325,7 @@ class FilePhases:
                 self._planner.hidden_files += hiddenfiles.describe_hidden_files(lookups, before.spec, service.spec)
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
-        if not self._options.dry_run:
-            self._latest = LatestImages(lookups, (service.spec for service in unpinned.services))
+        self._pinned = [service.spec for service in unpinned.services]
         exposure.complete()
         if refusals := [*exposure.refusals, *members.find_refusals(lookups, stack, current)]:
             raise refusal("", refusals)
@@ -329,7 +350,9 @@ class FilePhases:
         return {key: entry for key, entry in self._config["services"].items() if service_name(stack.name, key) in names}
 
     def _entries_to_build(self, stack: Stack) -> Json:
-        return {} if self._options.no_build or self._promotion is not None else self._selected_entries(stack)
+        if self._options.no_build or self._promotion is not None:
+            return {}
+        return self._selected_entries(replace(stack, services=[one for one in stack.services if not one.is_published]))
 
 
 def _build_of(spec: ServiceSpec) -> str:

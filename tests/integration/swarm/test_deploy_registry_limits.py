@@ -22,12 +22,12 @@ def registry(api):
         yield server
 
 
-def image_with_volume(api, label):
+def image_with_volume(api, label, volumes=("/data",)):
     """The built-in busybox with a `VOLUME`."""
     with tarfile.open(fileobj=io.BytesIO(api("GET", "/images/busybox/get").body)) as archive:
         (entry,) = json.load(archive.extractfile("manifest.json"))
         layers = [archive.extractfile(path).read() for path in entry["Layers"]]
-    config = {"Volumes": {"/data": {}}, "Labels": {"test": label}}
+    config = {"Volumes": {path: {} for path in volumes}, "Labels": {"test": label}}
     return TestImage(layers, {"architecture": HOST.architecture, "config": config})
 
 
@@ -96,7 +96,7 @@ def test_images_that_a_limit_on_bursts_refused_are_looked_up_again(api, project,
     assert project.deploy("burst", "--dry-run").count("keep /data") == 2
 
 
-def test_the_last_lines_say_that_the_registry_has_another_latest(api, project, registry):
+def test_a_service_with_data_keeps_its_image_and_the_last_lines_name_the_newer_one(api, project, registry):
     for tag in ("latest", "1"):
         registry.add_index("moving", tag, image_with_volume(api, "first"))
     write_compose(project, [f"{registry.host}/moving", f"{registry.host}/moving:1"])
@@ -104,9 +104,68 @@ def test_the_last_lines_say_that_the_registry_has_another_latest(api, project, r
     pinned = api.ok("GET", "/services/tags_app0")["Spec"]
     for tag in ("latest", "1"):
         registry.add_index("moving", tag, image_with_volume(api, "second"))
-    assert project.shoald("deploy", "tags").stdout.decode().splitlines()[-2:] == [
+    assert project.shoald("deploy", "tags").stdout.decode().splitlines()[-3:] == [
         f"tags_app0: the registry has another image for {registry.host}/moving. To get it, deploy with --pull",
+        f"tags_app1: the registry has another image for {registry.host}/moving:1. To get it, deploy with --pull",
         "tags is deployed",
     ]
     assert api.ok("GET", "/services/tags_app0")["Spec"] == pinned
     assert "another image" not in project.deploy("tags", "--pull") + project.deploy("tags")
+
+
+def image_of(api, service):
+    return api.ok("GET", f"/services/{service}")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
+
+
+def test_a_service_without_data_gets_a_pushed_tag_unless_the_registry_fails(api, project, registry):
+    def push(label):
+        registry.add_index("web", "main", image_with_volume(api, label, volumes=()))
+
+    push("first")
+    write_compose(project, [f"{registry.host}/web:main"])
+    project.deploy("pushed")
+    first = image_of(api, "pushed_app0")
+    assert "update service" not in project.deploy("pushed")
+
+    push("second")
+    registry.pulls_max = 0
+    assert "the registry has another image" in project.deploy("pushed"), "its image cannot be pulled"
+    registry.pulls_max, registry.fault = None, lambda *_: web.Response(status=403)
+    assert "could not check" in project.deploy("pushed")
+    assert image_of(api, "pushed_app0") == first
+
+    registry.fault = None
+    output = project.deploy("pushed")
+    assert f"image: {registry.host}/web:main@" in output
+    assert "--pull" not in output
+    assert image_of(api, "pushed_app0") != first
+
+
+def test_a_service_with_image_and_build_gets_the_published_image(api, project, registry):
+    def write(name, **keys):
+        service = {"image": f"{registry.host}/{name}:1", "build": ".", "init": True, "command": "sleep 1d"}
+        service["deploy"] = {"update_config": {"monitor": "300ms"}}
+        project.write({"compose.yaml": json.dumps({"services": {"app": service | keys}})})
+
+    registry.add_index("published", "1", image_with_volume(api, "published", volumes=()))
+    write("published")
+    project.deploy("both", status=1)  # there is no Dockerfile
+    project.deploy("both", "--no-build")
+    published = image_of(api, "both_app")
+    assert "@sha256:" in published
+    for policy in ("always", "missing"):
+        write("published", pull_policy=policy)
+        assert "update service" not in project.deploy("both")
+
+    project.write({"Dockerfile": "FROM busybox\nLABEL built=here\n"})
+    write("published")
+    project.deploy("both")
+    assert "update service" not in project.deploy("both", "--no-build"), "its build is not missing"
+    assert "@" not in image_of(api, "both_app")
+    project.deploy("both", "--no-build", "--pull")
+    assert image_of(api, "both_app") == published
+
+    write("unpublished", pull_policy="always")
+    assert "builds none" in project.deploy("both", "--no-build", status=1)
+    project.deploy("both")
+    assert image_of(api, "both_app") == f"{registry.host}/unpublished:1"

@@ -328,7 +328,7 @@ def pin_image(*, local, running, is_substitute=True, builds=None):
         StackService(spec=spec({}), after=[]),
     )
     current = Deployed("id", 1, spec({IMAGE_ID: running})) if running else None
-    warning = images.pin(lookups, service, current, builds or {}, pull=False)
+    warning = images.pin(lookups, service, current, builds or {}, images.Digests(), pull=False)
     return service.spec.task_template.container_spec.labels[IMAGE_ID], bool(warning)
 
 

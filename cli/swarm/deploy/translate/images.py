@@ -1,10 +1,10 @@
 """Chooses the exact image of each service, so that all its tasks run the same one."""
 
 import copy
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,18 +21,75 @@ from base.clock import rfc3339nano
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, pinned_image, with_default_tag
 from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.deploy.translate.lookups import ImageLookups
+from cli.swarm.deploy.translate.tags import digest_of, tag_of
 
 _DENIED: Final = ("manifest unknown", "unauthorized", "denied", LOGIN_REFUSED)
 _PARALLEL: Final = 8
 
 
+def choose_published(
+    client: Client, stack: Stack, named: Collection[str], current: Mapping[str, Deployed], *, no_build: bool, pull: bool
+) -> None:
+    """Marks the services with `build` that get their image from its registry instead. As under Compose, an image that
+    cannot be pulled is still built. `named`: the services whose file has both `image` and `build`."""
+    lookups, published = ImageLookups(client), set()
+    for service in stack.services:
+        if service.spec.name not in named or service.pull_policy in ("never", "build"):
+            continue
+        name, before = service.spec.labels[IMAGE], current.get(service.spec.name)
+        if not (service.pull or (no_build and pull)):
+            if not (no_build or service.keeps_image):
+                continue
+            # Only a missing image is pulled. A build that runs is not missing, although this manager may lack it.
+            local = lookups.find_local_image(name)
+            runs_build = (
+                before is not None and tag_of(before.spec) == tag_of(service.spec) and not digest_of(before.spec)
+            )
+            if runs_build or (local is not None and not _digest_of(local, name)):
+                continue
+        with suppress(ShoalError):
+            # An outage of the registry must not replace the published image by a build.
+            if before is None or not _pinned_reference(before.spec, name):
+                lookups.resolve_digest(name)
+            published.add(tag_of(service.spec))
+    for service in stack.services:
+        if tag_of(service.spec) in published:
+            service.build, service.is_published = False, True
+
+
+def find_known_digests(
+    lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str]
+) -> dict[str, str]:
+    """By tag, the digest that a service of the stack or the manager has for it."""
+    names = {service.spec.labels[IMAGE] for service in stack.services}
+    lookups.prefetch_local_images(builds.get(with_default_tag(name), name) for name in sorted(names))
+    known = {}
+    for name in names:
+        if with_default_tag(name) not in builds and (local := lookups.find_local_image(name)) is not None:
+            known[with_default_tag(name)] = _digest_of(local, name)
+    known |= {tag_of(service.spec): digest_of(service.spec) for service in current.values() if digest_of(service.spec)}
+    return {tag: digest for tag, digest in known.items() if digest}
+
+
+class Digests(NamedTuple):
+    """By tag. For a tag in neither, the registry is asked for as long as it takes."""
+
+    known: Mapping[str, str] = {}
+    """For a service that has none of its own."""
+    present: Mapping[str, str] = {}
+    """The registries' present ones, for the services that follow their tag."""
+
+
 def prefetch_digests(
-    client: Client, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str], *, pull: bool
-) -> ImageLookups:
+    lookups: ImageLookups,
+    stack: Stack,
+    current: Mapping[str, Deployed],
+    builds: Mapping[str, str],
+    digests: Digests,
+    *,
+    pull: bool,
+) -> None:
     """Ask the registries about all images at once. The answers are those that pinning the services will need."""
-    lookups = ImageLookups(client)
-    names = (service.spec.labels[IMAGE] for service in stack.services)
-    lookups.prefetch_local_images(builds.get(with_default_tag(name), name) for name in names)
     by_image: dict[str, StackService] = {}
     for service in stack.services:
         name = service.spec.labels[IMAGE]
@@ -47,7 +104,7 @@ def prefetch_digests(
         before = current.get(service.spec.name)
         trial = copy.deepcopy(service)
         with lookups.for_thread() as own, suppress(ShoalError):  # the real pinning reports the error
-            pin(own, trial, before, builds, pull=pull)
+            pin(own, trial, before, builds, digests, pull=pull)
             if before is None or pinned_image(before.spec) != pinned_image(trial.spec):
                 own.fetch_instructions(trial.spec)
 
@@ -64,22 +121,29 @@ def prefetch_digests(
             try_out(by_image[name])
             if lookups.is_limited(name):
                 break
-    return lookups
 
 
 def pin(
-    lookups: ImageLookups, service: StackService, current: Deployed | None, builds: Mapping[str, str], *, pull: bool
+    lookups: ImageLookups,
+    service: StackService,
+    current: Deployed | None,
+    builds: Mapping[str, str],
+    digests: Digests,
+    *,
+    pull: bool,
 ) -> str:
     """Change the service's spec. Returns a warning, or "". `builds`: from `builds.build_images`.
 
-    An image that was built or loaded on the manager is identified by its ID. A tag of a registry keeps the digest that
-    the service has, so that deploying an application does not upgrade its database, unless `pull` asks for that.
+    An image that was built or loaded on the manager is identified by its ID. Any other gets a digest. With `pull`
+    that is the registry's present one, or else the deployment fails.
     """
     name = service.spec.labels[IMAGE]
     if "@" in name:
         return ""
     local = lookups.find_local_image(builds.get(with_default_tag(name), name))
-    if lookups.client.target.is_substitute and with_default_tag(name) not in builds:
+    if service.is_published:
+        local = None  # it may be an earlier build
+    elif lookups.client.target.is_substitute and with_default_tag(name) not in builds:
         _refuse_image_of_absent_manager(service, current, local, pull=pull or service.pull)
     if service.build and local is None:
         raise InvalidArgument(
@@ -95,9 +159,10 @@ def pin(
         _set_image(service, name, {IMAGE_ID: current.spec.task_template.container_spec.labels[IMAGE_ID]})
         return ""  # as for any tag of a registry, only --pull changes the service
     known = _pinned_reference(current.spec, name) if current is not None else ""
+    digest = digests.known.get(with_default_tag(name), digest)
     known = known or (digest and f"{name}@{digest}")
     if known and not pull:
-        _set_image(service, known)
+        _set_image(service, _follow_tag(lookups, service.spec, known, digests.present.get(with_default_tag(name), "")))
         return ""
     try:
         pinned = f"{name}@{lookups.resolve_digest(name)}"
@@ -110,6 +175,18 @@ def pin(
         return f"{service.spec.name}: cannot look up {name}, so each node uses its own copy or pulls: {error.message}"
     _set_image(service, pinned)
     return ""
+
+
+def _follow_tag(lookups: ImageLookups, spec: ServiceSpec, known: str, digest: str) -> str:
+    """The reference with the registry's present digest, if there is one, and its image can be read."""
+    name, _, known_digest = known.partition("@")
+    if digest in ("", known_digest):
+        return known
+    try:
+        _check_limit(lookups, spec, f"{name}@{digest}")
+    except ShoalError:
+        return known
+    return f"{name}@{digest}"
 
 
 def _refuse_image_of_absent_manager(

@@ -159,7 +159,7 @@ def translate(
         container_name=service.text("container_name"),
         build=service.get("build") is not None,
         builds_afresh=any(service.get("build", {}).get(key) for key in ("no_cache", "pull")),
-        pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
+        pull_policy=service.text("pull_policy"),
         http_ports=_list_http_ports(service),
         has_deploy_resources=bool(deploy.get("resources")),
         has_order="order" in deploy.get_section("update_config"),
