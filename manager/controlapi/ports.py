@@ -19,7 +19,10 @@ def check_free(services: Iterable[Service], spec: ServiceSpec, service_id: str) 
     if wanted:
         for other in services:
             theirs = other.spec.endpoint_spec.ports if other.spec.endpoint_spec is not None else []
-            held = other.endpoint.ports if other.endpoint is not None else []
+            # The allocator frees any other port of the endpoint before it gives that to another service.
+            unnumbered = {(port.protocol, port.target_port) for port in theirs if not port.published_port}
+            allocated = other.endpoint.ports if other.endpoint is not None else []
+            held = [port for port in allocated if (port.protocol, port.target_port) in unnumbered]
             for port in [*theirs, *held]:
                 on_host = wanted.get((port.protocol, port.published_port))
                 if other.id != service_id and on_host is not None and not (on_host and port.on_host):

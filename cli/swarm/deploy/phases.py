@@ -16,11 +16,21 @@ from api.types.stacks import Origin, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
+from api.types.volumeviews import SwarmVolumes
 from cli import output
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project, references_in
 from cli.swarm.deploy import origin, selection
-from cli.swarm.deploy.checks import assets, differences, grants, hiddenfiles, hostnetworks, members, usedports
+from cli.swarm.deploy.checks import (
+    assets,
+    differences,
+    fixedsettings,
+    grants,
+    hiddenfiles,
+    hostnetworks,
+    members,
+    usedports,
+)
 from cli.swarm.deploy.checks.exposure import Exposure
 from cli.swarm.deploy.checks.variablecheck import check_variables
 from cli.swarm.deploy.lock import history_of
@@ -116,8 +126,8 @@ class FilePhases:
         return stack
 
     def check(self, stack: Stack, history: StackHistory) -> list[SetVariable] | None:
-        """Refuses missing variables, missing grants and used ports before a build takes time. Returns the variables
-        to store with the deployment."""
+        """Refuses missing variables, missing grants, used ports and other options of volumes before a build takes time.
+        Returns the variables to store with the deployment."""
         current = self._before_build
         allowed = [*self._options.allow_unset, *(self._reader.unset_names if self._reader is not None else ())]
         self._variables, self._empty_variables, notes = check_variables(
@@ -127,6 +137,15 @@ class FilePhases:
         grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._options.build_arg)
         self._planner.notes += grants.warn_of_new_hosts(self._client, self._info, stack, current)
         self._planner.notes += usedports.check(self._client, stack, current, is_allowed=self._options.allow_used_ports)
+        if refusals := list(
+            fixedsettings.find_volume_refusals(
+                stack,
+                [service.spec for service in current.values()],
+                cache(lambda: _last_specs(self._client, stack.name).values()),
+                cache(lambda: self._client.get("/swarm/volumes", SwarmVolumes).volumes),
+            )
+        ):
+            raise refusal("", refusals)
         return self._variables
 
     def build(self, stack: Stack) -> AbstractContextManager[dict[str, str]]:
@@ -155,7 +174,7 @@ class FilePhases:
         current = services_of(self._client, stack.name)  # again, because a build may take minutes
         absent = current.keys() - {service_name(stack.name, key) for key in self._config["services"]}
         orphans = _find_orphans(self._project, stack.name, absent)
-        self._complete_specs(stack, current, builds, [current[name] for name in orphans])
+        self._complete_specs(stack, current, builds, [current[name] for name in orphans], history.warnings)
         self._record_origin(stack, self._list_writable_copies(stack, history, current))
         self._planner.standing_notes += [
             f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._options.prune
@@ -288,7 +307,12 @@ class FilePhases:
         self._planner.warnings = sorted({*(self._planner.warnings or ()), digest})
 
     def _complete_specs(
-        self, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str], leaving: list[Deployed]
+        self,
+        stack: Stack,
+        current: Mapping[str, Deployed],
+        builds: Mapping[str, str],
+        leaving: list[Deployed],
+        known_warnings: Collection[str],
     ) -> None:
         """Adds what depends on the images, the running services and the nodes. `leaving`: those not in the file."""
         entries = self._selected_entries(stack)
@@ -303,6 +327,8 @@ class FilePhases:
         images.prefetch_digests(lookups, unpinned, current, builds, digests, pull=self._options.pull)
         anonymous.prefetch_volumes_in_use(lookups, stack, current)
         networks, nodes = _read_networks_and_nodes(self._client)
+        if refusals := list(fixedsettings.find_network_refusals(stack, networks, known_warnings)):
+            raise refusal("", refusals)
         exposure = Exposure(stack, current, networks)
         exposure.prepare()
         last_specs = cache(partial(_last_specs, self._client, stack.name))

@@ -18,6 +18,7 @@ from tests.simulation.system import (  # noqa: F401 - they add steps
     kernel,
     lastingfaults,
     membersearch,
+    movesteps,
     portsteps,
     quorumfaults,
     stopsteps,

@@ -1,5 +1,6 @@
 """Begins the changes of a plan in the swarm."""
 
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
@@ -9,16 +10,18 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import Conflict, OutOfSequence
 from api.types.network import Network
+from api.types.swarm import ServiceSpec
 from api.types.swarm_views import ServiceView
 from api.types.volumelocations import Locations
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import apply_once, call_with_retries
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply.submit import TRIES, Submitter
+from cli.swarm.deploy.plan import moves
 from cli.swarm.deploy.plan.changes import find_file_id
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.revert import is_migration
-from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.swarm import Deployed, to_deployed
 
 POLL_S: Final = 0.5
 _ACTIVE: Final = ("assigned", "accepted", "preparing", "starting", "running")
@@ -44,18 +47,36 @@ def prepare(client: Client, submitter: Submitter) -> None:
         create = partial(_create, client, file.kind, file.spec)
         file_ids[file.kind, file.spec.name] = apply_once(create, partial(find_file_id, client, file))
     submitter.plan = replace(plan, file_ids=file_ids)
-    for name in plan.priorities:
-        submitter.submitted[name] = plan.with_priorities(name)
-        call_with_retries(partial(_raise_priorities, client, plan, name))
+    moving = {move.giver: move.priorities for move in plan.moves if move.priorities}
+    for name, labels in {**plan.priorities, **moving}.items():
+        submitter.submitted[name] = plan.interim_spec(name)
+        call_with_retries(partial(_change_service, client, plan.current[name].id, partial(_with_labels, labels)))
 
 
-def _raise_priorities(client: Client, plan: Plan, name: str) -> None:
-    """Changes nothing else, so whatever another command has changed since the plan stays."""
-    path = f"/services/{plan.current[name].id}"
+def release_ports(client: Client, submitter: Submitter, giver: str) -> None:
+    """Takes the ports from a service that the deployment gives to others."""
+    plan = submitter.plan
+    submitter.confirm()
+    submitter.submitted[giver] = plan.interim_spec(giver, has_released=True)
+    change = partial(moves.without_ports, ports=plan.ports_given_by(giver))
+    call_with_retries(partial(_change_service, client, plan.current[giver].id, change))
+
+
+def _with_labels(labels: Mapping[str, str], spec: ServiceSpec) -> ServiceSpec:
+    return replace(spec, labels={**spec.labels, **labels})
+
+
+def _change_service(client: Client, service_id: str, change: Callable[[ServiceSpec], ServiceSpec]) -> None:
+    """Sends only other labels and ports, so whatever another command has changed since the plan stays."""
+    path = f"/services/{service_id}"
     for attempt in range(1, TRIES + 1):
         view = client.get(path, ServiceView)
-        spec = view.spec | {"Labels": view.spec["Labels"] | plan.priorities[name]}
-        if spec == view.spec:
+        stored = to_deployed(view).spec
+        changed = change(stored)
+        spec = view.spec | {"Labels": changed.labels}
+        if changed.endpoint_spec != stored.endpoint_spec:
+            spec["EndpointSpec"] = msgspec.to_builtins(changed.endpoint_spec)
+        if changed == stored:
             return
         try:
             client.request("POST", f"{path}/update", spec, version=view.version.index)

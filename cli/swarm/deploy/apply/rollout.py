@@ -15,7 +15,7 @@ from api.types.progress import Phase
 from api.types.swarm_views import ServiceView
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.apply.handover import removed_writer, unfinished_giver, wait_for_givers, wait_for_removed_writers
-from cli.swarm.deploy.apply.prepare import prepare
+from cli.swarm.deploy.apply.prepare import prepare, release_ports
 from cli.swarm.deploy.apply.submit import State, Submitter, Watch
 from cli.swarm.deploy.model import StackService
 from cli.swarm.deploy.plan.plan import Plan
@@ -49,10 +49,12 @@ class Rollout:
         """`ready`: the services whose dependents may start. Returns whether any service was taken up."""
         count = len(self.waiting)
         states: dict[str, State] = {}
+        # A giver that waits keeps its tasks, so its dependents can start.
+        keeping = {move.giver for move in self.plan.moves if move.giver_waits} - self.plan.replaced
         for service in list(self.waiting):
             name = service.spec.name
-            is_due = all(other in ready or self._stays(other) for other in service.after)
-            if not is_due or self._awaits_writer(service):
+            is_due = all(other in ready or other in keeping or self._stays(other) for other in service.after)
+            if not is_due or self._awaits_taker(name, ready) or self._awaits_writer(service):
                 continue
             if name not in states and self._is_unplanned(name):  # several of them share a round trip
                 following = (other.spec.name for other in self.waiting[self.waiting.index(service) :])
@@ -75,8 +77,19 @@ class Rollout:
             self._submit(service)
 
     def _submit(self, service: StackService, state: State | None = None) -> None:
+        for move in self.plan.moves:
+            if move.taker == service.spec.name and move.ports and move.giver not in self.watches:
+                release_ports(self._client, self._submitter, move.giver)
         self.watches[service.spec.name] = self._submitter.submit(service, state)
         self.waiting.remove(service)
+
+    def _awaits_taker(self, name: str, ready: Collection[str]) -> bool:
+        """A route stays until its taker can serve it. A port is gone once that has been sent."""
+        return any(
+            not (move.taker in ready or self._stays(move.taker)) if move.priorities else move.taker not in self.watches
+            for move in self.plan.moves
+            if move.giver == name and move.giver_waits
+        )
 
     def _stays(self, name: str) -> bool:
         return name in self.watches and not self.watches[name].is_awaited

@@ -21,9 +21,10 @@ from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView, SpecView
 from cli.swarm.common.retry import call_with_retries
+from cli.swarm.deploy.checks import fixedsettings
 from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
 from cli.swarm.deploy.model import IMAGE_ID, File, StackService
-from cli.swarm.deploy.plan import plantext
+from cli.swarm.deploy.plan import moves, plantext
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.progress import is_stuck
 from cli.swarm.deploy.swarm import list_versions, read_existing, replicas_of
@@ -48,7 +49,9 @@ class Comparison:
         file_reads = (partial(find_file_id, client, file) for file in self.stack.files)
         with client.read_ahead([self._missing_networks, *file_reads]):
             networks, files = self._missing_networks(), self._missing_files()
-        self.draft = replace(draft, networks=networks, files=files, file_ids=self._ids)
+        self.draft = replace(
+            draft, networks=networks, files=files, file_ids=self._ids, moves=moves.find_moves(self.stack, self.current)
+        )
 
     def _missing_networks(self) -> list[NetworkCreate]:
         names = [*self.stack.external_networks, *(network.name for network in self.stack.networks)]
@@ -69,8 +72,8 @@ class Comparison:
             if name not in existing:
                 raise self._missing_external_error("network", name, " -d overlay --attachable")
         for network in self.stack.networks:
-            if network.name in existing and _is_network_different(network, existing[network.name]):
-                self.notes.append(f"network {network.name}: keeps its settings, which cannot change; rename it")
+            if network.name in existing and fixedsettings.list_differences(network, existing[network.name]):
+                self.notes.append(fixedsettings.describe_kept_network(network.name))
         # As under Compose, `docker run --network` works. Compose's output does not tell false from the default.
         missing = (network for network in self.stack.networks if network.name not in existing)
         return [replace(network, attachable=network.attachable or network.driver == "overlay") for network in missing]
@@ -103,14 +106,18 @@ class Comparison:
             return self.check(show_values=show_values)
         lines: list[str] = []
         refusals, changed, replaced = [], set(), set()
+        interim: dict[str, PlannedResult] = {}
         for change, result in zip(planned, results, strict=True):
             what = f"{change.kind.removesuffix('s')} {result.name}"
             self.notes += [f"{result.name}: {warning}" for warning in result.warnings]
             if result.error:
                 refusals.append(f"cannot {change.verb} {what}: {result.error}")
                 continue
-            if change.verb == "update" and result.name in self.draft.priorities:
-                continue  # the line about its removal covers this
+            if change.verb == "update" and result.name in self._list_interim():
+                first = interim.setdefault(result.name, result)
+                if first is result:
+                    continue  # the line about its removal or its own update covers this
+                result.before, result.effect = first.before, result.effect or first.effect
             before, after = result.before, result.after
             details = self._describe_differences(before, after, show_values=show_values) if before and after else []
             if change.verb == "update" and not details:
@@ -138,7 +145,14 @@ class Comparison:
         if self.stack.is_from_file:
             self.notes += unchanged_jobs(self.stack, changed | self._find_failed_jobs(changed))
             self.notes += notes_on_placement(self.stack, self.current)
-        return replace(self.draft, changed=frozenset(changed), replaced=frozenset(replaced), lines=lines), refusals
+        ordered = moves.with_order(self.draft.moves, self.stack, replaced)
+        self.notes += moves.describe_outages(ordered)
+        plan = replace(self.draft, changed=frozenset(changed), replaced=frozenset(replaced), lines=lines, moves=ordered)
+        return plan, refusals
+
+    def _list_interim(self) -> list[str]:
+        """The services that are changed once before their own update or removal."""
+        return list(dict.fromkeys([*self.draft.priorities, *(move.giver for move in self.draft.moves)]))
 
     def _describe_differences(self, before: ServiceSpec, after: ServiceSpec, *, show_values: bool) -> list[str]:
         service = self._get_service(after.name)
@@ -234,8 +248,8 @@ class Comparison:
             PlannedChange(verb="remove", kind="services", ref=self.current[name].id)
             for name in self.draft.removed_first
         )
-        for name in self.draft.priorities:
-            body = msgspec.to_builtins(self.draft.with_priorities(name))
+        for name in self._list_interim():
+            body = msgspec.to_builtins(self.draft.interim_spec(name, has_released=True))
             yield PlannedChange(verb="update", kind="services", ref=self.current[name].id, body=body)
         for network in self.draft.networks:
             yield PlannedChange(verb="create", kind="networks", body=msgspec.to_builtins(network))
@@ -275,18 +289,6 @@ def _replaces_tasks(before: ServiceSpec, after: ServiceSpec) -> bool:
     """Whether the tasks are replaced. A change of the placement alone replaces only those that it excludes."""
     old, new = (replace(normal_task(spec.task_template), placement=None) for spec in (before, after))
     return old != new
-
-
-def _is_network_different(wanted: NetworkCreate, existing: Network) -> bool:
-    subnets = {pool.subnet for pool in (wanted.ipam and wanted.ipam.config) or []}
-    subnets = {subnet for subnet in subnets if existing.enable_ipv6 or ":" not in subnet}  # the daemon leaves these out
-    return (
-        (wanted.driver, wanted.internal) != (existing.driver, existing.internal)
-        or (wanted.attachable and not existing.attachable)
-        or (wanted.enable_ipv6 is not None and wanted.enable_ipv6 != existing.enable_ipv6)
-        or not subnets <= {pool.subnet for pool in existing.ipam.config or []}
-        or not (wanted.options or {}).items() <= existing.options.items()
-    )
 
 
 def _describe_effect(result: PlannedResult, *, skips_canary: bool) -> str:

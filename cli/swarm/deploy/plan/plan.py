@@ -13,6 +13,7 @@ from api.types.network import NetworkCreate
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import Location
 from cli.swarm.deploy.model import File, Stack, StackService
+from cli.swarm.deploy.plan.moves import Move, with_priorities, without_ports
 from cli.swarm.deploy.swarm import Deployed
 
 
@@ -32,6 +33,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     removed_last: Sequence[str] = ()
     priorities: Mapping[str, dict[str, str]] = {}
     """For services of `removed_last`, the labels with which they keep their routes until then."""
+    moves: Sequence[Move] = ()
     givers: Mapping[str, Mapping[str, set[str]]] = {}
     """For each service, those that stay and give data up to it, each with the sources of those mounts."""
     taken_over: Mapping[str, set[str]] = {}
@@ -55,9 +57,14 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     def changed_specs(self) -> list[ServiceSpec]:
         return [self.spec(service) for service in self.stack.services if service.spec.name in self.changed]
 
-    def with_priorities(self, name: str) -> ServiceSpec:
-        spec = self.current[name].spec
-        return replace(spec, labels=spec.labels | self.priorities[name])
+    def interim_spec(self, name: str, *, has_released: bool = False) -> ServiceSpec:
+        """Of a service until its update or removal. `has_released`: the ports that other services get."""
+        spec = with_priorities(self.current[name].spec, self.moves)
+        spec = replace(spec, labels=spec.labels | self.priorities.get(name, {}))
+        return without_ports(spec, self.ports_given_by(name) if has_released else ())
+
+    def ports_given_by(self, name: str) -> set[tuple[str, int]]:
+        return {port for move in self.moves if move.giver == name for port in move.ports}
 
     def spec(self, service: StackService) -> ServiceSpec:
         """With the IDs of secrets and configs, and with what the file leaves to the swarm."""

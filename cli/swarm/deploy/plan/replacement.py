@@ -32,7 +32,7 @@ def find_successions(
         old = current[name].spec
         if name in successions or is_periodic_or_job(old):
             continue
-        on_same_port = [service for service in stack.services if _published_ports(old) & _published_ports(service.spec)]
+        on_same_port = [service for service in stack.services if published_ports(old) & published_ports(service.spec)]
         stopping_first = [service for service in created if _stops_first(service.spec)]
         reserving = [service for service in created if _has_reservations(service.spec)]
         on_same_route = services_on_routes_of(old, stack)
@@ -52,7 +52,7 @@ def keeps_serving(old: ServiceSpec, stack: Stack) -> bool:
     """Whether its clients gain from a late removal. Any other service goes first: the rollout may need its room."""
     if services_on_routes_of(old, stack):
         return True
-    return not _has_reservations(old) and (bool(_published_ports(old)) or not _stops_first(old))
+    return not _has_reservations(old) and (bool(published_ports(old)) or not _stops_first(old))
 
 
 def services_on_routes_of(old: ServiceSpec, stack: Stack) -> list[StackService]:
@@ -99,7 +99,7 @@ def skipped_canaries(stack: Stack, current: Mapping[str, Deployed], removed: Seq
 
 def shares_entrance(one: ServiceSpec, other: ServiceSpec) -> bool:
     """Whether both have the same route or published port."""
-    return shares_route(one, other) or bool(_published_ports(one) & _published_ports(other))
+    return shares_route(one, other) or bool(published_ports(one) & published_ports(other))
 
 
 def shares_data(one: ServiceSpec, other: ServiceSpec) -> bool:
@@ -167,14 +167,14 @@ def _route_priorities(route: HttpLabels, specs: Sequence[ServiceSpec]) -> Iterat
                 yield other.priority
 
 
-def _published_ports(spec: ServiceSpec) -> set[tuple[str, int]]:
+def published_ports(spec: ServiceSpec) -> set[tuple[str, int]]:
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     return {(port.protocol, port.published_port) for port in ports if port.published_port}
 
 
 def _ports_and_routes_of(spec: ServiceSpec) -> set[object]:
     return {
-        *_published_ports(spec),
+        *published_ports(spec),
         *((route.hosts, route.paths, route.priority) for route in httplabels.routes(spec.labels)),
     }
 

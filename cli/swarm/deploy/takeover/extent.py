@@ -7,7 +7,7 @@ import msgspec
 from api.rules.specs.versiondigest import version_digest
 from api.types.swarm import ServiceSpec
 from api.types.takeover import PendingVerdict
-from cli.swarm.deploy.plan import replacement
+from cli.swarm.deploy.plan import moves, replacement
 from cli.swarm.deploy.plan.revert import has_same_tasks
 
 
@@ -79,6 +79,8 @@ def _classify(
             (extent.removed if present is None else extent.sent).add(name)
     elif planned is None and before is not None and present is not None and has_same_tasks(before, present):
         extent.unsent.add(name)  # it has only got the labels with which it keeps its routes until its removal
+    elif before is not None and present is not None and moves.has_only_other_priorities(before, present):
+        extent.unsent.add(name)  # the same, until another service takes them over
     else:
         extent.changed_by_others.add(name)
 
