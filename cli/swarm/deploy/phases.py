@@ -208,7 +208,7 @@ class FilePhases:
     def report_other_images(self) -> None:
         """After the deployment, because the last lines are those that people read."""
         for line in self._tags.describe(self._pinned):
-            output.print_line(line)
+            output.print_message(line)
 
     def _ask_registries(self, stack: Stack, known: Collection[str]) -> None:
         """About those of the `known` tags for which nothing else asks them, and nothing forbids that."""
