@@ -16,6 +16,8 @@ class DataService(Api, kw_only=True):
     """Those of its paths that are in the project's directory on the manager."""
     home_paths: list[str] | None = None
     """Those of `project_paths` that contain the user's home directory. It has keys, so no default backup has them."""
+    tracked_files: list[str] = []
+    """Those of `project_paths` that are text files in git. They belong to the project, and are no data."""
     external_volumes: list[str] = []
 
     @property

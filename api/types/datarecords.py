@@ -53,7 +53,9 @@ class DataRecord(Record, frozen=True, kw_only=True):
     hostname: str = ""
     """The host name under which the first replica has written the data (`manager.data.hostnames`)."""
     project_paths: list[str] = []
-    """The places that a deployment has found in the project's directory. Backups include them."""
+    """The places that a deployment has found in the project's directory."""
+    ignored_paths: list[str] = []
+    """Those in which it has found no data: a text file that git tracks, or a directory with the user's home."""
     awaited_restore: bool = False
     """At its last removal, the service was still waiting for `shoal site restore` to bring back its data."""
     had_lost_members: bool = False

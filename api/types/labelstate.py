@@ -104,7 +104,9 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     is_extra: bool = False
     """As in `BackupOrder`, for the run that is under way or due at once, and its retries."""
     left_out: list[str] = []
-    """As in the last `VolumeReport`."""
+    """This and the next two fields are as in the last `VolumeReport`."""
+    lacking: dict[str, str] = {}
+    shares_disk: bool = False
     copied_at: int = 0
     """When the run became ready for its turn at the repository; 0: not yet."""
     waiting: str = ""

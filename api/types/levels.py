@@ -20,6 +20,8 @@ LEVEL_HEADER = "Shoal-Level"
 CLIENT_TOO_OLD = f"this client is too old for the swarm's release: upgrade shoal to {OLDEST_RELEASE} or later"
 
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
+ALL_DATA_LEVEL = 12
+"""Backups have single files, and paths outside a project (`BackupOrder.paths`)."""
 RESTORED_COPY_LEVEL = 12
 """`RestoreOrder.copy_of`."""
 EXTRA_BACKUP_LEVEL = 12

@@ -53,6 +53,11 @@ def place_of(mount: Mount) -> str:
     return mount.source
 
 
+def has_path(mount: Mount) -> bool:
+    """Whether its place is a directory or a file of the host, and not a volume's name."""
+    return is_persistent(mount) and (mount.type == "bind" or place_of(mount) != mount.source)
+
+
 def bound_device(options: Mapping[str, str]) -> str:
     """The directory for which a local volume with these options stands; empty if it has its own."""
     device = options.get("device", "")

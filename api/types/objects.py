@@ -594,6 +594,8 @@ class Cluster(Record, frozen=True, kw_only=True):
     use in a swarm that an earlier release has created."""
     confined_stacks: list[str] = []
     """The stacks and patterns that have had a certificate. What a client has deployed outlasts its revocation."""
+    declines_backups: bool = False
+    """A user has confirmed `shoal site off`, so data without a backup is no problem."""
 
 
 class SwarmNetwork(Record, frozen=True, kw_only=True):

@@ -26,6 +26,7 @@ DATA_HINT: Final = (
     "for a service with the label shoal.backup. Set that label for data that needs a longer freeze, and "
     "shoal.disposable for data that may be lost"
 )
+BUILD_HINT: Final = "move that file out of the project, and deploy again"
 SET_UP_HINT: Final = "set it up with shoal site set"
 RESTORE: Final = "restore"
 PRESENT: Final = "present"
@@ -35,6 +36,7 @@ DECLARED_DISPOSABLE: Final = "disposable"
 """The states of a `DataPlan`."""
 SCHEDULED: Final = "no backup yet"
 EXTERNAL: Final = "external"
+NO_DATA: Final = "no data"
 SCALED_AWAY: Final = "scaled away"
 """With `NO_BACKUP` and `DECLARED_DISPOSABLE`, the states of a `MissingData`."""
 
@@ -77,7 +79,9 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     digest: str = ""
     """Of the state in the last snapshot (`manager.site.contents.compute_digest`)."""
     missing_builds: list[str] = []
-    """The services whose build no node could provide for the last snapshot."""
+    """The services whose build the last snapshot lacks."""
+    build_error: str = ""
+    """Which of them has a secret file. Otherwise no node could provide them."""
     error: str = ""
     failed_at: int = 0
     checked_at: int = 0
@@ -172,6 +176,8 @@ class StopBackup(Api, kw_only=True):
 class SiteReport(Api, kw_only=True):
     repository: str = ""
     """Empty if the site is not backed up."""
+    is_declined: bool = False
+    """As `Cluster.declines_backups`."""
     rehearsal: bool = False
     replaced_by: str = ""
     """The ID of the swarm that has taken the site over."""
@@ -200,6 +206,7 @@ class SiteReport(Api, kw_only=True):
     directories: list[str] = []
     """The paths of nodes that backups include, or will once the site has a repository."""
     missing_builds: list[str] = []
+    build_error: str = ""
     services: int = 0
     missing_data: list[MissingData] = []
     unprotected: list[str] = []

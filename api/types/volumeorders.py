@@ -93,6 +93,15 @@ class Repository(Record, frozen=True, kw_only=True):
         return f"Repository({self.location!r})"
 
 
+class Fingerprint(Record, frozen=True, kw_only=True):
+    """Of a secret file (`ca.fingerprints`)."""
+
+    size: int
+    first_byte: int
+    """Of its SHA-256. It saves the slow digest for nearly all other files of this size."""
+    digest: bytes
+
+
 class BackupOrder(Record, frozen=True, kw_only=True):
     id: str
     name: str
@@ -110,7 +119,12 @@ class BackupOrder(Record, frozen=True, kw_only=True):
     origins: dict[str, str] = {}
     """As `VolumeSet.origins`."""
     binds: dict[str, str] = {}
-    """By their name in the snapshot, host directories to include."""
+    """By their name in the snapshot, host directories and files to include."""
+    paths: dict[str, str] = {}
+    """Further ones, which only the rule for data has chosen. The node checks that they are data on its own disk, and
+    backs up the rest if they exceed a limit. A node of release 0.10.0 ignores them."""
+    secrets: list[Fingerprint] = []
+    """The files that the snapshot must not have."""
     repository_id: str = ""
     """The repository must have this ID."""
     repository_exists: bool = False
@@ -126,7 +140,7 @@ class BackupOrder(Record, frozen=True, kw_only=True):
     is_default: bool = False
     """No label has asked for it. It spares the node's disk, and has its own tag for the retention."""
     optional: list[str] = []
-    """The volumes and binds that no label names. The node leaves out those that are no plain directories."""
+    """The volumes and binds that no label names. The node leaves out those that it cannot copy."""
     is_damaged: bool = False
     """A check has found damage in the repository, which the new snapshot may share."""
     freeze_timed_out: bool = False
@@ -134,6 +148,11 @@ class BackupOrder(Record, frozen=True, kw_only=True):
     is_extra: bool = False
     """A stack's certificate may have caused it, as often as it likes. So the snapshot has a retention of its own, and
     displaces neither the other snapshots nor recent ones of its kind."""
+
+    @property
+    def has_strict_limits(self) -> bool:
+        """It has data for whose backup nobody has asked, so it spares the node's disk, and estimates its freeze."""
+        return self.is_default or bool(self.paths)
 
 
 class VolumeOrders(Record, frozen=True, kw_only=True):
@@ -189,7 +208,11 @@ class VolumeReport(Record, frozen=True, kw_only=True):
     has_copied: bool = False
     """A backup has got as far as its local copy."""
     left_out: list[str] = []
-    """Of `BackupOrder.optional`."""
+    """Of `BackupOrder.optional` and `BackupOrder.paths`."""
+    lacking: dict[str, str] = {}
+    """Those of them that are data, each with the reason."""
+    shares_disk: bool = False
+    """The repository is a directory on the disk of the data."""
     damaged: bool = False
     """A check has found damage."""
     freeze_timed_out: bool = False

@@ -92,6 +92,8 @@ class Snapshot(Record, frozen=True, kw_only=True):
     """By volume, the checksum of the paths and the content of its regular files."""
     origins: dict[str, str] = {}
     """By volume, which data it has (`manager.data.origins`). Empty for a snapshot of a release before 0.6.0."""
+    single_files: list[str] = []
+    """Those of `volumes` that stand for a single file. Each is a directory with only that file."""
     failed: bool = False
     """Its backup has failed, or it is damaged, so it may not restore."""
     damaged: bool = False

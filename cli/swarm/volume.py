@@ -364,7 +364,8 @@ def _backups_by_slot(listing: SwarmVolumes) -> dict[str, BackupView]:
     backups: dict[str, BackupView] = {}
     for row in listing.volumes:
         for slot, backup in (row.backups or {}).items():
-            if backup.snapshot or slot not in backups:  # a backup may have left out one of the slot's volumes
+            # A backup may have left out one of the slot's volumes. That has an error if it is data.
+            if slot not in backups or backup.error or (backup.snapshot and not backups[slot].error):
                 backups[slot] = backup
     return backups
 

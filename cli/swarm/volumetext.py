@@ -19,7 +19,7 @@ from cli.swarm.common.times import format_age
 def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:
     rows = [
         (
-            volume.name,
+            volume.path if volume.driver == "bind" and volume.path else volume.name,
             volume.node,
             human_size(volume.size) if volume.size >= 0 else "",
             ",".join(volume.slots or volume.named_by),

@@ -20,7 +20,7 @@ from api.types.site import SiteBackup
 from api.types.volumepeers import Snapshot
 from base.supervise import run_alongside
 from daemon.site import state
-from daemon.site.host import Host, check_blob
+from daemon.site.host import HasSecretFile, Host, check_blob
 from daemon.site.repository import BLOBS, STATE, TAG, SiteRepository
 from manager.manager import Manager
 from manager.site import contents, schedule, snapshots
@@ -28,7 +28,13 @@ from manager.site.schedule import Changes, RunResult
 from manager.site.snapshots import SiteSnapshot
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from manager.volumes.backups import is_turn_of_site, snapshots_in_site, stored_repository, without_snapshots
+from manager.volumes.backups import (
+    is_turn_of_site,
+    list_secret_files,
+    snapshots_in_site,
+    stored_repository,
+    without_snapshots,
+)
 from worker.volumes.filesystems import require_space
 from worker.volumes.jobs import message_of
 from worker.volumes.restic import Damaged
@@ -152,11 +158,13 @@ class SiteBackups:
         services = contents.restored_services(view)
         async with self._host.directory("backup") as directory:
             (directory / BLOBS).mkdir()
-            builds = {}
+            builds, build_error, secrets = {}, "", list_secret_files(backup, settings.credentials)
             for image in contents.list_build_ids(view):
                 try:
                     async with asyncio.timeout(FETCH_S):
-                        builds[image] = await self._host.export_build(image, directory / BLOBS)
+                        builds[image] = await self._host.export_build(image, directory / BLOBS, secrets)
+                except HasSecretFile as error:
+                    build_error = error.message
                 except (ShoalError, TimeoutError) as error:  # the state and the other builds are still worth a backup
                     log.warning("the site backup lacks a build id=%s error=%s", image, error)
             saved = state.SiteState(level=state.level_of(view), taken_at=now, store=frozen.snapshot(), builds=builds)
@@ -179,7 +187,7 @@ class SiteBackups:
         missing = [service for service in services if not set(contents.needed_builds(view, service)).issubset(builds)]
         names = tuple(sorted(service.spec.name for service in missing))
         result = RunResult(snapshot=snapshot, taken_at=now, digest=contents.compute_digest(view), missing_builds=names)
-        result = result._replace(removed_services=removed)
+        result = result._replace(removed_services=removed, build_error=build_error)
         if not schedule.is_check_due(backup, now):
             return result
         try:

@@ -4,12 +4,13 @@ import asyncio
 import hashlib
 import os
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from io import BufferedReader
 from pathlib import Path
 
-from api.errors import Internal, NotFound
+from api.errors import Conflict, Internal, NotFound
+from api.types.volumeorders import Fingerprint
 from base.supervise import to_its_end
 from daemon.site.state import Build
 from worker.distribution.local import has_image
@@ -18,6 +19,11 @@ from worker.engine.files.tree import remove_tree
 from worker.engine.images import reference
 from worker.engine.images.model import parse_config
 from worker.engine.images.store import ImageStore
+from worker.volumes import secretfiles
+
+
+class HasSecretFile(Conflict):
+    """A build has the site's key, or the repository's credentials."""
 
 
 class Host:
@@ -27,6 +33,8 @@ class Host:
         self._work = data_root / "site"
         self._images = images
         self._fetch = fetch
+        self._clean_layers: set[tuple[str, tuple[Fingerprint, ...]]] = set()
+        """Each with the secret files that it lacks. Layers never change."""
 
     @asynccontextmanager
     async def directory(self, name: str) -> AsyncIterator[Path]:
@@ -43,13 +51,23 @@ class Host:
     def has(self, image: str) -> bool:
         return has_image(self._images.index, image)
 
-    async def export_build(self, image: str, blobs: Path) -> Build:
-        """Put the layers into a directory. Raises a ShoalError if no node can provide the image."""
+    async def _refuse_secret_files(self, image: str, secrets: Sequence[Fingerprint]) -> None:
+        """`COPY . .` puts all of a project's files into its build, and builds are not sealed with the site's key."""
+        for layer in self._images.index.layers_of(image):
+            searched = (layer.chain, tuple(secrets))
+            if searched not in self._clean_layers:
+                if found := await secretfiles.find(self._images.layers.path(layer.chain), secrets):
+                    raise HasSecretFile(f"the file {'/' + found[0]!r} of a build has the site's key or credentials")
+                self._clean_layers.add(searched)
+
+    async def export_build(self, image: str, blobs: Path, secrets: Sequence[Fingerprint]) -> Build:
+        """Put the layers into a directory. Raises HasSecretFile, and a ShoalError if no node can provide the image."""
         await self._fetch(image)
         if not self.has(image):
             raise NotFound(f"image {image} was removed")
         layers = [layer.blob for layer in self._images.index.layers_of(image)]
         try:
+            await self._refuse_secret_files(image, secrets)
             config = await self._images.config_bytes(image)
             for digest in layers:
                 await to_its_end(

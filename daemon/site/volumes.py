@@ -9,7 +9,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, ShoalError
+from api.rules.labels.backuplabels import covers_mount
 from api.types.labels import BACKUP
+from api.types.mountsharing import has_path, place_of
 from api.types.objects import Node, Service
 from api.types.site import DECLARED_DISPOSABLE, EXTERNAL, FAILED, NO_BACKUP, PRESENT, RESTORE, SCHEDULED, DataPlan
 from api.types.volumeorders import Repository
@@ -20,7 +22,7 @@ from daemon.features.volumes.api import PATHS_MAX, VolumeApi
 from daemon.features.volumes.listing import snapshot_time_text
 from daemon.site.repository import SiteRepository
 from manager.data.failedbackups import describe_damaged, describe_skipped, without_failed
-from manager.labels.backuppolicy import has_default, is_project_directory, uses_site_repository
+from manager.labels.backuppolicy import has_default, is_project_path, uses_site_repository
 from manager.manager import Manager
 from manager.site import coverage, data
 from manager.site.coverage import Piece, Snapshots
@@ -115,20 +117,16 @@ class SiteVolumes:
             piece, current = pieces[item.place], data.current_set(new, item.place, item.members)
             failures = [errors[member.service] for member in item.members if member.service in errors]
             is_there = (item.node_id, item.place.name) in existing
-            is_of_project = any(is_project_directory(use.service, item.place.name) for use in piece.uses)
             if current is not None:
                 item.state, item.node_id = PRESENT, current.node_id
-            elif item.place.is_directory and is_there and not (is_of_project and piece.source is not None):
+            elif item.place.is_directory and is_there and (piece.source is None or _may_be_shared(piece)):
                 item.state = PRESENT
             elif item.place.is_directory and piece.source is not None:
                 item.name_in_snapshot = _find_name_in_snapshot(piece, piece.source)
                 item.skipped = describe_skipped(listed[piece.source.member.service], piece.source.snapshot)
-                if is_of_project:
-                    # Files there may come from a checkout. Only the node can tell them from the data.
-                    item.state, item.source, item.had_files = RESTORE, piece.source, is_there
-                    item.message = HAS_FILES if is_there else ""
-                else:  # it has a backup, so --allow-empty-volumes for another service must not start this one empty
-                    item.state, item.message = FAILED, _describe_manual_restore(new, item, piece.source)
+                # Files there may come from a checkout or a package. Only the node can tell them from the data.
+                item.state, item.source, item.had_files = RESTORE, piece.source, is_there
+                item.message = HAS_FILES if is_there else ""
             elif piece.source is not None:
                 # Not from a replica that the user has scaled away since the first attempt, if another has a snapshot.
                 own = data.source_of(self._old, item.place, item.members, snapshots, self._owners)
@@ -445,6 +443,12 @@ class SiteVolumes:
         ]
 
 
+def _may_be_shared(piece: Piece) -> bool:
+    """Only a label gets a path on shared storage into a snapshot. Its files there are newer than any backup."""
+    is_named = any(covers_mount(use.service.spec.labels, use.mount) for use in piece.uses if use.mount.type == "bind")
+    return is_named and not any(is_project_path(use.service, place_of(use.mount)) for use in piece.uses)
+
+
 def _format_restore_command(source: Source) -> str:
     member = source.member
     return f"shoal volume restore {member.service} --slot {member.slot} --replace --snapshot {source.snapshot.id}"
@@ -462,13 +466,13 @@ def _find_name_in_snapshot(piece: Piece, source: Source) -> str:
 def _find_damage(piece: Piece, listed: Snapshots) -> str:
     of_piece = []
     for use in piece.uses:
-        name = coverage.name_in_snapshots(use) if use.mount.type == "bind" else piece.place and piece.place.name
+        name = coverage.name_in_snapshots(use) if has_path(use.mount) else piece.place and piece.place.name
         of_piece += [snapshot for snapshot in listed.get(use.member.service, ()) if name in snapshot.volumes]
     return describe_damaged(of_piece)
 
 
 def _describe_manual_restore(view: View, item: Item, source: Source) -> str:
-    """How a user gets a directory back. Outside a project it may be a mount point, whose storage is not there yet."""
+    """How a user gets a directory or a file back that the node has refused to restore."""
     name, node = item.name_in_snapshot, view.node_name(item.node_id)
     command = f"shoal volume restore {source.member.service} --slot {source.member.slot} --volume {name} --node {node}"
     command += f" --snapshot {source.snapshot.id}"

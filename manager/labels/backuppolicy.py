@@ -10,9 +10,10 @@ from typing import Final
 from api.errors import InvalidArgument
 from api.rules.labels import backuplabels
 from api.rules.specs import templates
+from api.rules.volumes import datamounts
 from api.rules.volumes.volumenames import bind_name
 from api.types.labels import BACKUP, DEPLOYED_BY
-from api.types.mountsharing import holds_data, place_of
+from api.types.mountsharing import has_path, is_local_volume, place_of
 from api.types.objects import Service
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import Mount, TaskSpec
@@ -48,53 +49,68 @@ def uses_site_repository(service: Service) -> bool:
     return volumelabels.inherits_repository(service.spec.labels) or has_default(service)
 
 
+def is_data(service: Service, mount: Mount) -> bool:
+    """Whether the rules for data apply to this mount. Services of `docker` commands keep Docker's meaning."""
+    labels = service.spec.labels
+    ignored = service.data.ignored_paths if service.data is not None else ()
+    return DEPLOYED_BY in labels and ONE_OFF_LABEL not in labels and datamounts.is_data(mount, ignored)
+
+
+def needs_backup(service: Service, mount: Mount) -> bool:
+    return is_data(service, mount) and not disposable.covers_path(service.spec.labels, mount.target)
+
+
 def covers(service: Service, mount: Mount) -> bool:
-    """Whether the service's backups include this named volume or directory."""
-    spec = service.spec
-    if BACKUP in spec.labels:  # more data would change the tag by which its retention finds the earlier snapshots
-        return backuplabels.covers_mount(spec.labels, mount)
-    if DEPLOYED_BY not in spec.labels or ONE_OFF_LABEL in spec.labels:
-        return False
-    if mount.read_only or disposable.covers_path(spec.labels, mount.target):
-        return False
-    # Any other path may be shared storage, or a whole disk that other tools back up.
-    if mount.type == "bind" and not is_project_directory(service, place_of(mount)):
-        return False
-    return backuplabels.can_copy_mount(spec, mount)
+    """Whether the service's backups include this named volume or path. A label only adds to the default's data."""
+    if backuplabels.covers_mount(service.spec.labels, mount):
+        return True
+    return needs_backup(service, mount) and backuplabels.can_copy_mount(service.spec, mount)
 
 
-def is_project_directory(service: Service, path: str) -> bool:
-    return service.data is not None and path in service.data.project_paths and holds_data(path)
+def is_project_path(service: Service, path: str) -> bool:
+    return service.data is not None and path in service.data.project_paths
 
 
 def volume_names(service: Service, slot: int, template: TaskSpec | None = None) -> list[str]:
     """The volumes in the slot's snapshots."""
-    if BACKUP in service.spec.labels:
-        return volumelabels.volume_names(service, slot, template)
-    return sorted({_expand(service, slot, mount) for mount in _covered_mounts(service, template, "volume")} - {""})
+    mounts = [mount for mount in _covered_mounts(service, template) if is_local_volume(mount) and not has_path(mount)]
+    return sorted({_expand(service, slot, mount) for mount in mounts} - {""})
 
 
 def bind_sources(service: Service, slot: int, template: TaskSpec | None = None) -> dict[str, str]:
-    """The host directories in the slot's snapshots, by their names there."""
-    mounts = _covered_mounts(service, template, "bind")
-    sources = {bind_name(posixpath.normpath(mount.target)): _expand(service, slot, mount) for mount in mounts}
+    """The host directories and files in the slot's snapshots, by their names there."""
+    return _name_paths(service, slot, _covered_mounts(service, template))
+
+
+def list_data_paths(service: Service, slot: int) -> dict[str, str]:
+    """As `bind_sources`, with the data that has no backups."""
+    mounts = service.spec.task_template.container_spec.mounts
+    mounts = [mount for mount in mounts if is_data(service, mount) or covers(service, mount)]
+    listed = _name_paths(service, slot, mounts)
+    return {name: posixpath.normpath(path) for name, path in listed.items()}
+
+
+def _name_paths(service: Service, slot: int, mounts: list[Mount]) -> dict[str, str]:
+    paths = filter(has_path, mounts)
+    sources = {bind_name(posixpath.normpath(mount.target)): _expand(service, slot, mount) for mount in paths}
     return {name: source for name, source in sources.items() if source}
 
 
-def _covered_mounts(service: Service, template: TaskSpec | None, kind: str) -> list[Mount]:
+def _covered_mounts(service: Service, template: TaskSpec | None) -> list[Mount]:
     mounts = (template or service.spec.task_template).container_spec.mounts
-    return [mount for mount in mounts if mount.type == kind and covers(service, mount)]
+    return [mount for mount in mounts if covers(service, mount)]
 
 
 def _expand(service: Service, slot: int, mount: Mount) -> str:
     known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
     try:
-        return templates.expand(mount.source, known, "mount")
+        # A path is not normalized, because its spelling is the origin of its earlier snapshots.
+        return templates.expand(mount.source if mount.type == "bind" else place_of(mount), known, "mount")
     except InvalidArgument:  # the node rejects such a task
         return ""
 
 
 def list_directories(view: View) -> list[str]:
     """The host directories that backups include, or will once the site has a repository."""
-    mounts = (mount for service in view.all(Service) for mount in _covered_mounts(service, None, "bind"))
-    return sorted(set(map(place_of, mounts)))
+    mounts = (mount for service in view.all(Service) for mount in _covered_mounts(service, None))
+    return sorted({place_of(mount) for mount in mounts if has_path(mount)})

@@ -8,14 +8,26 @@ import posixpath
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from api.errors import InvalidArgument
 from api.rules.labels import backuplabels
 from api.rules.specs import templates
+from api.rules.volumes.datamounts import is_data
 from api.rules.volumes.volumenames import bind_name
-from api.types.labels import BACKUP, DEPLOYED_BY
-from api.types.mountsharing import is_local_volume, is_system_path, place_of
+from api.types.labels import BACKUP
+from api.types.mountsharing import has_path, is_local_volume, is_system_path, place_of
 from api.types.objects import Service
-from api.types.site import DECLARED_DISPOSABLE, EXTERNAL, NO_BACKUP, RESTORE, SCALED_AWAY, SCHEDULED, SET_UP_HINT
+from api.types.site import (
+    DECLARED_DISPOSABLE,
+    EXTERNAL,
+    NO_BACKUP,
+    NO_DATA,
+    RESTORE,
+    SCALED_AWAY,
+    SCHEDULED,
+    SET_UP_HINT,
+)
 from api.types.swarm import Mount
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member
@@ -32,8 +44,7 @@ ADD_LABEL: Final = f"add the label {BACKUP}=@daily"
 _NAME_IT: Final = f"mount a named volume there, and {ADD_LABEL}"
 _UNSUPPORTED: Final = "keep it in a plain named volume of a replicated service, which can have backups"
 _HAS_ENDED: Final = "a restore leaves out a service that has ended, so mount the data in one that has backups"
-_LEFT_OUT: Final = "a backup has only directories on the node's disk, so mount one in place of a file or other storage"
-_DEPLOY_AGAIN: Final = "deploy again if it is a directory of the project, or else"
+_NO_DATA: Final = "it is the host's own, a text file in git, a socket, or on shared storage"
 _TEMPORARY: Final = ("/tmp", "/var/tmp")
 
 
@@ -183,6 +194,8 @@ def _without_snapshot(view: View, name: str, uses: list[Use]) -> Piece:
     # A label comes first, because the default leaves its data alone.
     for use in sorted(filter(_is_scheduled, uses), key=lambda use: BACKUP not in use.service.spec.labels):
         return _make_uncovered_piece(name, uses, *_explain_wait(view, use))
+    if all(map(_is_no_data, uses)):
+        return Piece(name, uses, NO_DATA, _NO_DATA)
     if not any(map(_can_have_backups, uses)):
         return _make_uncovered_piece(name, uses, NO_BACKUP, _UNSUPPORTED)
     return _make_uncovered_piece(
@@ -190,15 +203,21 @@ def _without_snapshot(view: View, name: str, uses: list[Use]) -> Piece:
     )
 
 
+def _is_no_data(use: Use) -> bool:
+    """What a service only reads may have its only copy there, unless it is the host's own."""
+    ignored = use.service.data.ignored_paths if use.service.data is not None else ()
+    return not is_data(replace(use.mount, read_only=False), ignored)
+
+
 def _explain_wait(view: View, use: Use) -> tuple[str, str]:
     """The state and the hint for data that its service's backups cover, but that has no snapshot."""
     service, slot = use.service, use.service.slots.get(use.slot)
     status = slot.backup if slot is not None else None
-    name = name_in_snapshots(use) if use.mount.type == "bind" else _expand_place_name(use)
+    name = name_in_snapshots(use) if has_path(use.mount) else _expand_place_name(use)
     if not backuppolicy.has_backups(view, service):
         return NO_BACKUP, SET_UP_HINT
     if status is not None and name in status.left_out:
-        return NO_BACKUP, _LEFT_OUT
+        return (NO_BACKUP, status.lacking[name]) if name in status.lacking else (NO_DATA, _NO_DATA)
     if status is not None and status.error:
         return SCHEDULED, "the last attempt has failed; shoal status shows why"
     if BACKUP in service.spec.labels:
@@ -211,9 +230,7 @@ def _add_bind(use: Use) -> str:
     labels = use.service.spec.labels
     paths = ",".join([*backuplabels.included_binds(labels), "PATH"])
     action = "set the label" if BACKUP in labels else f"add the labels {BACKUP}=@daily and"
-    if DEPLOYED_BY in labels and BACKUP not in labels and not (use.service.data and use.service.data.project_paths):
-        action = f"{_DEPLOY_AGAIN} {action}"  # release 0.9.0 has not recorded which paths are the project's
-    return f"{action} {backuplabels.BINDS}={paths} (a single file belongs in a config)"
+    return f"{action} {backuplabels.BINDS}={paths}"
 
 
 def _make_uncovered_piece(name: str, uses: list[Use], state: str, hint: str) -> Piece:
@@ -239,7 +256,8 @@ def _data_mounts(view: View, service: Service) -> list[Mount]:
     started = [task for task in view.tasks_of_service(service.id) if task.status.container_id]
     newest = max(started, key=lambda task: task.meta.created_at, default=None)
     paths = newest.status.anonymous_volumes if newest is not None else []
-    volumes = [mount for mount in mounts if mount.type == "volume" and (mount.source or not mount.read_only)]
+    volumes = [mount for mount in mounts if mount.type == "volume" and not has_path(mount)]
+    volumes = [mount for mount in volumes if mount.source or not mount.read_only]
     for path in paths:
         if path not in targets and path not in _TEMPORARY and not is_system_path(path):
             volumes.append(Mount(type="volume", target=path))
@@ -264,10 +282,10 @@ def _expand_place_name(use: Use) -> str:
     spec, mount = use.service.spec, use.mount
     known = templates.make_context(service_name=spec.name, labels=spec.labels, slot=use.slot)
     try:
-        return templates.expand(place_of(mount) if mount.type == "bind" else mount.source, known, "mount")
+        return templates.expand(place_of(mount), known, "mount")
     except InvalidArgument:  # the node rejects such a task
         return ""
 
 
 def _describe_mount(mount: Mount, expanded: str = "") -> str:
-    return f"{'directory' if mount.type == 'bind' else 'volume'} {expanded or mount.source}"
+    return f"{'directory' if has_path(mount) else 'volume'} {expanded or place_of(mount)}"

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from api.errors import Conflict
 from api.rules.specs import templates
 from api.rules.volumes.volumenames import is_bind_name
-from api.types.mountsharing import place_of, written_directories
+from api.types.mountsharing import has_path, holds_data, place_of
 from api.types.objects import Node, Service, TaskState
 from api.types.swarm import Mount
 from api.types.volumeidentity import origin_of_directory
@@ -47,7 +47,10 @@ def list_places(old: View) -> dict[NodePlace, list[Member]]:
     for service in contents.restored_services(old):
         template = contents.proven_spec(old, service).task_template
         mounts = data_directories_of(service, template.container_spec.mounts)
-        sources = [place_of(mount) for mount in mounts if mount.source.startswith("/")]
+        sources = [path for path in map(place_of, mounts) if path.startswith("/")]
+        container = template.container_spec
+        volumes = replace(container, mounts=[mount for mount in container.mounts if not has_path(mount)])
+        template = replace(template, container_spec=volumes)
         for number, node_id in _nodes_of_slots(old, service, has_directories=bool(sources)):
             known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=number)
             paths = [templates.expand(path, known, "bind mount") for path in sources]
@@ -59,10 +62,10 @@ def list_places(old: View) -> dict[NodePlace, list[Member]]:
 
 
 def data_directories_of(service: Service, mounts: Sequence[Mount]) -> list[Mount]:
-    """The bind mounts that have the service's data."""
-    if not service.spec.mode.on_each_node:  # what a global service only reads belongs to its host
-        mounts = [replace(mount, read_only=False) for mount in mounts]
-    return list(written_directories(mounts))
+    """The mounts of a host's paths whose files the service needs on a new host."""
+    if service.spec.mode.on_each_node:  # what a global service only reads belongs to its host
+        mounts = [mount for mount in mounts if not mount.read_only]
+    return [mount for mount in mounts if has_path(mount) and holds_data(place_of(mount))]
 
 
 def _nodes_of_slots(old: View, service: Service, *, has_directories: bool) -> list[tuple[int, str]]:

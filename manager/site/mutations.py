@@ -55,7 +55,9 @@ def handlers(store: Store) -> ops.Handlers:
 def _configure_backups(operation: ops.SetSiteBackup, batch: Batch) -> None:
     """A swarm that was replaced becomes a site of its own when it leaves the repository."""
     refuse_rehearsal(batch.view)
-    stored, settings = batch.view.site_backup(), operation.settings
+    stored, settings, cluster = batch.view.site_backup(), operation.settings, batch.view.cluster()
+    if cluster is not None and cluster.declines_backups != (settings is None):
+        batch.put(replace(cluster, declines_backups=settings is None))
     if settings is None:
         _turn_off_backups(batch, stored)
     elif stored is None:

@@ -122,6 +122,7 @@ def _restore_slot(slot: SlotStatus) -> SlotStatus:
         repository_id=status.repository_id,
         volumes=status.volumes,
         left_out=status.left_out,
+        lacking=status.lacking,
         served_stop=status.served_stop,
     )
     return replace(slot, backup=backup)

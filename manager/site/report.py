@@ -5,11 +5,11 @@ from typing import Final
 
 from api.rules.wording.logins import without_logins
 from api.types.overview import Problem
-from api.types.site import CHECK_HINT, DATA_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
+from api.types.site import BUILD_HINT, CHECK_HINT, DATA_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
 from base.clock import rfc3339nano
 from manager.controlapi.pendingreasons import format_duration
 from manager.labels import backuppolicy
-from manager.site import contents, coverage
+from manager.site import contents, coverage, unprotected
 from manager.site.schedule import OVERDUE_NS
 from manager.spec.checks import as_warning, swarm_problem
 from manager.store.view import View
@@ -22,9 +22,10 @@ SUSPENDED_CHECKS: Final = frozenset({"backup", "no-backup", "backup-check", "run
 def report(view: View, now: int = 0) -> SiteReport:
     services, restore, backup = contents.lasting_services(view), view.site_restore(), view.site_backup()
     held = restore.held if restore is not None else []
-    missing = _missing_data(view)
+    missing, cluster = _missing_data(view), view.cluster()
     result = SiteReport(
         rehearsal=view.is_rehearsal,
+        is_declined=cluster is not None and cluster.declines_backups,
         services=len(services),
         missing_data=missing,
         stop_backups=siterequests.list_stop_backups(view),
@@ -44,7 +45,8 @@ def report(view: View, now: int = 0) -> SiteReport:
         removed = sorted(backup.removed_services.items())
         result.removed_services = {name: count for name, count in removed if view.service_named(name) is None}
         result.error, result.check_error = backup.error, backup.check_error
-        result.missing_builds, result.replaced_by = backup.missing_builds, backup.replaced_by
+        result.missing_builds, result.build_error = backup.missing_builds, backup.build_error
+        result.replaced_by = backup.replaced_by
     return result
 
 
@@ -78,6 +80,7 @@ def _missing_data(view: View) -> list[MissingData]:
 
 
 def site_problems(view: View, now: int) -> Iterator[Problem]:
+    yield from unprotected.find_problems(view, now)
     backup = view.site_backup()
     if backup is None or view.is_rehearsal:
         return
@@ -100,8 +103,8 @@ def site_problems(view: View, now: int) -> Iterator[Problem]:
         yield swarm_problem("site-backup", what, _describe_failures(failures), DATA_HINT, part="data")
     if backup.missing_builds:
         what = f"The backup of the site lacks the build of {', '.join(backup.missing_builds)}"
-        hint = "start the node that has it, or build and deploy it again"
-        yield swarm_problem("site-backup", what, "", hint, part="builds")
+        hint = BUILD_HINT if backup.build_error else "start the node that has it, or build and deploy it again"
+        yield swarm_problem("site-backup", what, backup.build_error, hint, part="builds")
     if backup.check_error:
         what = "The site's repository is damaged" if backup.damaged else "The site's backup cannot be read"
         yield swarm_problem("site-backup", what, backup.check_error, CHECK_HINT, part="check")

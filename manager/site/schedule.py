@@ -39,6 +39,7 @@ class RunResult(NamedTuple):
     taken_at: int = 0
     digest: str = ""
     missing_builds: tuple[str, ...] = ()
+    build_error: str = ""
     error: str = ""
     checked: bool = False
     shares: int = 0
@@ -122,6 +123,7 @@ def record_run_result(stored: SiteBackup, began: SiteBackup, result: RunResult, 
         taken_at=result.taken_at,
         digest=result.digest,
         missing_builds=list(result.missing_builds),
+        build_error=result.build_error,
         removed_services=dict(result.removed_services),
     )
     if not result.checked:

@@ -93,6 +93,7 @@ CHECKS: Final = HOST_CHECKS | {
     "no-backup": Check("volumes", FAULT),
     "backup-check": Check("volumes", FAULT),
     "site-backup": Check("backup", FAULT),
+    "unprotected-data": Check("backup", FAULT),
     "backup-lock": Check("volumes", WARNING),
     "volume-notice": Check("disk", WARNING),
 }

@@ -14,12 +14,14 @@ from api.rules.volumes.backups import parse_credentials
 from api.rules.volumes.volumenames import bind_name
 from api.types.labels import BACKUP
 from api.types.labelstate import BackupStatus, SlotStatus
+from api.types.levels import ALL_DATA_LEVEL
 from api.types.objects import Node, Service, TaskState
 from api.types.site import CHECK_WEEKS, SiteBackup
 from api.types.stacks import StackRevision
-from api.types.volumeorders import BackupOrder, Repository, VolumeReport
+from api.types.volumeorders import BackupOrder, Fingerprint, Repository, VolumeReport
 from api.types.volumesets import Member, Phase, VolumeSet
 from base.clock import NS
+from ca.fingerprints import fingerprint_of
 from manager.data.membership import may_run
 from manager.data.records import stack_of
 from manager.data.volumesets import backup_secret
@@ -395,7 +397,9 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
         if command and task is None and not status.checking and now < status.started_at + TASK_WAIT_NS:
             continue
         template = task.spec if task is not None else None
-        volumes, binds = defaultbackups.contents_of(view, service, number, template)
+        contents = defaultbackups.contents_of(view, service, number, template)
+        volumes, paths = contents.volumes, defaultbackups.select_further_paths(service, contents)
+        binds = {name: path for name, path in contents.binds.items() if name not in paths}
         known = status.repository == repository.location
         named = {*map(bind_name, included_binds(service.spec.labels)), *(() if policy.is_default else volumes)}
         repository_id = status.repository_id if known else ""
@@ -419,6 +423,8 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
             },
             origins={name: origin for volume_set in sets for name, origin in volume_set.origins.items()},
             binds=binds,
+            paths=paths,
+            secrets=list_secret_files(view.site_backup(), repository.credentials),
             repository_id=repository_id,
             repository_exists=known and bool(status.snapshot),
             new_repository=status.new_repository and bool(policy.repository),
@@ -433,6 +439,12 @@ def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[Backu
         yield status, order
 
 
+def list_secret_files(site: SiteBackup | None, credentials: bytes) -> list[Fingerprint]:
+    """Those that no snapshot may have. Every node with data can read the repository."""
+    contents = [credentials] if site is None else [credentials, site.settings.credentials, site.settings.key]
+    return [fingerprint_of(content) for content in dict.fromkeys(contents)]
+
+
 def _is_in_doubt(view: View, status: BackupStatus, policy: labels.BackupPolicy) -> bool:
     """After a failed check of the repository, the older snapshots may be the only good ones."""
     site = view.site_backup()
@@ -441,7 +453,7 @@ def _is_in_doubt(view: View, status: BackupStatus, policy: labels.BackupPolicy) 
     return bool(status.check_error or repositorychecks.describe_damage(view, status))
 
 
-def apply_report(service: Service, node_id: str, report: VolumeReport, now: int) -> Service:
+def apply_report(view: View, service: Service, node_id: str, report: VolumeReport, now: int) -> Service:
     for number, slot in service.slots.items():
         status = slot.backup
         if status is None or (status.run_id, status.node_id) != (report.id, node_id):
@@ -451,7 +463,7 @@ def apply_report(service: Service, node_id: str, report: VolumeReport, now: int)
             status = replace(status, copied_at=status.copied_at or now * report.ready)
             status = replace(status, waiting=status.waiting if report.waiting is None else report.waiting)
         else:
-            status = _record_report(status, report, now)
+            status = _record_report(status, _with_ignored_data(view, service, number, report), now)
         if report.snapshot:  # also with an error, if only the removal of old snapshots failed
             status = replace(status, snapshot=report.snapshot, taken_at=report.taken_at, freeze_ns=report.freeze_ns)
             notice = "; ".join(filter(None, (report.notice, UNCHECKED if status.check_error else "")))
@@ -466,6 +478,20 @@ def apply_report(service: Service, node_id: str, report: VolumeReport, now: int)
     return service
 
 
+def _with_ignored_data(view: View, service: Service, number: int, report: VolumeReport) -> VolumeReport:
+    """A node of release 0.10.0 leaves out further paths and single files without saying that they are data."""
+    node = view.get(Node, service.slots[number].home)
+    if node is None or node.has_level(ALL_DATA_LEVEL):
+        return report
+    contents = defaultbackups.contents_of(view, service, number)
+    paths = defaultbackups.select_further_paths(service, contents)
+    if paths and len(paths) == len(contents.volumes) + len(contents.binds):
+        report = replace(report, done=True, error="")  # to that node, the order was empty
+    ignored = [*paths, *(name for name in report.left_out if name in contents.binds)]
+    lacking = {name: f"upgrade node {node.shown_name} to back up {contents.binds[name]}" for name in ignored}
+    return replace(report, left_out=sorted({*report.left_out, *ignored}), lacking=lacking)
+
+
 def _record_report(status: BackupStatus, report: VolumeReport, now: int) -> BackupStatus:
     """The last report of a run."""
     after = _record_end(status, report.error, now)
@@ -473,7 +499,10 @@ def _record_report(status: BackupStatus, report: VolumeReport, now: int) -> Back
         return replace(after, damaged=after.damaged or report.damaged)
     if report.snapshot and status.repository_id not in ("", report.repository_id):  # as with --new-repository
         after = replace(after, check_error="", damaged=False)
-    left_out = [name[:255] for name in report.left_out[:100]] if report.done else status.left_out
+    if report.done:
+        left_out = [name[:255] for name in report.left_out[:100]]
+        lacking = {name: report.lacking[name][:600] for name in left_out if name in report.lacking}
+        after = replace(after, left_out=left_out, lacking=lacking, shares_disk=report.shares_disk)
     timed_out = report.freeze_timed_out or (status.freeze_timed_out and not report.snapshot)
     after = replace(after, attempts=defaultbackups.count_attempts(status, report))
-    return replace(after, has_copied=report.has_copied, left_out=left_out, freeze_timed_out=timed_out)
+    return replace(after, has_copied=report.has_copied, freeze_timed_out=timed_out)

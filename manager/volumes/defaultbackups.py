@@ -1,10 +1,15 @@
 """When the site's default backs up a slot, and which of its data. Pure. `backups.py` runs these as any other backup."""
 
+import posixpath
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from typing import Final, NamedTuple
 
+from api.rules.labels.backuplabels import included_binds
+from api.rules.volumes.volumenames import bind_name
 from api.types.labels import BACKUP
 from api.types.labelstate import BackupStatus, SlotStatus
+from api.types.mountsharing import place_of
 from api.types.objects import Node, Service
 from api.types.stacks import StackLock
 from api.types.swarm import TaskSpec
@@ -49,6 +54,25 @@ def contents_of(view: View, service: Service, number: int, template: TaskSpec | 
     return Contents(volumes, {name: path for name, path in own.binds.items() if path not in taken})
 
 
+def select_further_paths(service: Service, contents: Contents) -> dict[str, str]:
+    """As `BackupOrder.paths`: those that are neither named by a label, nor the project's paths of a default backup."""
+    labels = service.spec.labels
+    if BACKUP in labels:
+        named = set(map(bind_name, included_binds(labels)))
+        return {name: path for name, path in contents.binds.items() if name not in named}
+    is_of_project = partial(backuppolicy.is_project_path, service)
+    return {name: path for name, path in contents.binds.items() if not is_of_project(posixpath.normpath(path))}
+
+
+def describe_lacking(service: Service, number: int) -> str:
+    """Why the slot's last backup has left out data that it should still have; empty if it has not."""
+    status = service.slots[number].backup
+    if status is None or not status.lacking:
+        return ""
+    volumes, binds = _mounted(service, number)
+    return "; ".join(reason for name, reason in sorted(status.lacking.items()) if name in volumes or name in binds)
+
+
 def find_owners(view: View, service: Service, slot: int = 0) -> dict[str, str]:
     """By the names in a snapshot, the other services that back up data of this slot, or of any slot."""
     owners: dict[str, str] = {}
@@ -86,7 +110,8 @@ def _find_taken(view: View, service: Service, number: int, places: set[str]) -> 
     for listed in view.all(Service):
         other = service if listed.id == service.id else listed
         # A shortcut: this runs for each pair of services.
-        sources = (mount.source for mount in other.spec.task_template.container_spec.mounts)
+        mounts = other.spec.task_template.container_spec.mounts
+        sources = (mount.source if mount.type == "bind" else place_of(mount) for mount in mounts)
         if not any(source in places or "{{" in source for source in sources):
             continue
         for other_number, slot in find_slots_with_data(other).items():

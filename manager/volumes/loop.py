@@ -402,7 +402,7 @@ def record(batch: Batch, services: Sequence[Service], node_id: str, report: Volu
         if (after := orders.apply_report(batch.view, stored, node_id, report, batch.now, swarm_id)) != stored:
             _store_set(batch, after)
     for service in services:
-        if (updated := backups.apply_report(service, node_id, report, batch.now)) != service:
+        if (updated := backups.apply_report(batch.view, service, node_id, report, batch.now)) != service:
             batch.put_state(updated)
 
 

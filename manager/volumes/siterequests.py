@@ -41,9 +41,10 @@ class Slot(NamedTuple):
 
     @property
     def failure(self) -> str:
-        """Why the data has no new snapshot. The status also has an error if only the retention has failed."""
+        """Why some data has no new snapshot. The status also has an error if only the retention has failed."""
         lacks_snapshot = self.status.owes_snapshot or not self.status.snapshot
-        return self.error or (self.status.error if lacks_snapshot else "")
+        error = self.error or (self.status.error if lacks_snapshot else "")
+        return error or defaultbackups.describe_lacking(self.service, self.number)
 
 
 def is_requested(service: Service, slot: SlotStatus, site: SiteBackup | None) -> bool:
@@ -113,9 +114,10 @@ def list_stop_backups(view: View) -> list[StopBackup]:
         stopped_at = max(service.stopped_at for service in stopped)
         is_answered = slot.status.served_stop == stopped_at
         if not slot.error and is_answered and not slot.is_pending:
-            # A run that has left all data out ends without an error, and without a snapshot.
-            is_new = slot.status.taken_at >= stopped_at or not slot.status.left_out
-            backup.error, backup.snapshot = slot.failure, slot.status.snapshot if is_new else ""
+            # A run that has found no data ends without an error, and without a snapshot.
+            contents = defaultbackups.contents_of(view, slot.service, slot.number)
+            has_data = not {*contents.volumes, *contents.binds}.issubset(slot.status.left_out)
+            backup.error, backup.snapshot = slot.failure, slot.status.snapshot if has_data else ""
         else:
             backup.pending = not slot.error
         backups.append(backup)

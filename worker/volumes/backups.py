@@ -10,7 +10,7 @@ import logging
 import math
 import socket
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -29,12 +29,12 @@ from base.supervise import run_alongside
 from base.text import human_size
 from worker.engine.files import pathcalls
 from worker.engine.volumes.options import check_name
-from worker.engine.volumes.pruning import is_plain_directory
-from worker.volumes import headroom
+from worker.volumes import headroom, journals, secretfiles, selection
 from worker.volumes.copies import Copies
 from worker.volumes.filesystems import has_reflinks
 from worker.volumes.knowndirectories import KnownDirectories
 from worker.volumes.local import LocalVolumes
+from worker.volumes.programs import Stalled
 from worker.volumes.replica import Replica
 from worker.volumes.repositories import KnownRepositories
 from worker.volumes.restic import Damaged, Locked, Restic
@@ -85,25 +85,27 @@ class Backups:
         async with self._hold_slot(observer.turn or asyncio.Event()):
             if order.check or order.share:
                 return await self._check_repository(order, restic, observer)
-            left_out = await self._find_unsupported(order)
-            volumes = [name for name in order.volumes if name not in left_out]
-            binds = {name: path for name, path in order.binds.items() if name not in left_out}
-            if left_out and not volumes and not binds:
-                return VolumeReport(id=order.id, done=True, left_out=left_out)
-            report = await self._back_up(replace(order, volumes=volumes, binds=binds), restic, observer)
-            return replace(report, left_out=left_out)
+            order, left_out = await selection.select(order, self._local.store)
+            report = VolumeReport(id=order.id, done=True)
+            if order.volumes or order.binds or order.paths or not left_out:
+                report, too_large = await self._back_up_within_limits(order, restic, observer)
+                left_out |= too_large
+            lacking = {name: reason for name, reason in left_out.items() if reason}
+            return replace(report, left_out=sorted(left_out), lacking=lacking)
 
-    async def _find_unsupported(self, order: BackupOrder) -> list[str]:
-        """A spec does not show that a path is a file, or that an external volume is on other storage. That must not
-        cost the service the backup of its other data. What is missing is an error instead."""
-        left_out = []
-        for name in order.optional:
-            if (path := order.binds.get(name)) is not None:
-                if await pathcalls.run(path, partial(_is_no_directory, Path(path))):
-                    left_out.append(name)
-            elif (record := self._local.store.find(name)) is not None and not is_plain_directory(record):
-                left_out.append(name)
-        return left_out
+    async def _back_up_within_limits(
+        self, order: BackupOrder, restic: Restic, observer: Observer
+    ) -> tuple[VolumeReport, dict[str, str]]:
+        """A huge directory must not cost a database its backup. Also returns why each path was left out."""
+        try:
+            return await self._back_up(order, restic, observer), {}
+        except FreezeTimedOut, Stalled:  # another attempt would freeze the service again, probably in vain
+            raise
+        except Unavailable as error:
+            if not order.paths or not (order.volumes or order.binds):
+                raise
+            reasons = {name: f"with {path}, the backup failed: {error.message}" for name, path in order.paths.items()}
+        return await self._back_up(replace(order, paths={}), restic, observer), reasons
 
     @asynccontextmanager
     async def _hold_slot(self, turn: asyncio.Event) -> AsyncIterator[None]:
@@ -138,9 +140,12 @@ class Backups:
     async def _back_up(self, order: BackupOrder, restic: Restic, observer: Observer) -> VolumeReport:
         self._local.store.require_identities(order.identities)
         missing = [name for name in order.volumes if self._local.store.find(name) is None]
-        if missing or not (order.volumes or order.binds):
+        if missing:
             raise NotFound(f"volume {', '.join(missing)} does not exist on node {socket.gethostname()}")
-        binds = await self._bind_directories(order)
+        order = replace(order, binds=order.binds | order.paths)
+        if not order.volumes and not order.binds:
+            raise NotFound(f"{order.name} has no data to back up")
+        binds = await self._resolve_binds(order)
         source = Source(self._local, binds, order.container_id)
         repository_id = await restic.find(expected=self._known.was_used_before(order))
         self._known.check(order, repository_id)  # before anything is frozen
@@ -149,7 +154,7 @@ class Backups:
             f"backup-{hashlib.sha256(order.name.encode()).hexdigest()[:16]}"
         ) as directory:
             copying = self._copy_for_backup(order, source, directory, observer)
-            replica, contents, freeze_ns = await _spare_disks(order, copying, [(directory, _COPY)])
+            contents, freeze_ns, notices = await _spare_disks(order, copying, [(directory, _COPY)])
             await observer.await_turn()
             async with self._repositories.of(order.repository.location):
                 repository_id = repository_id or await restic.find(expected=False) or await restic.create()
@@ -158,7 +163,7 @@ class Backups:
             with suppress(OSError):  # then a restore asks the user
                 await pathcalls.run(str(path), partial(KnownDirectories(self._cache).remember, path, contents.time))
         await self._known.remember(order.repository.location, repository_id)
-        notices, error, keep = _collect_notices(replica), "", order.keep
+        error, keep = "", order.keep
         if keep and not contents.files:
             keep = {}
             if not order.is_default:  # many services never write to a volume that their image declares
@@ -181,12 +186,13 @@ class Backups:
             origins=contents.origins,
             taken_at=contents.time,
             freeze_ns=freeze_ns,
+            shares_disk=await _shares_disk(order, [source.tree_path(name) for name in contents.volumes]),
         )
 
     async def _copy_for_backup(
         self, order: BackupOrder, source: Source, directory: Path, observer: Observer
-    ) -> tuple[Replica, Snapshot, int]:
-        """The copy, a description of it, and the length of the freeze in ns."""
+    ) -> tuple[Snapshot, int, list[str]]:
+        """Returns a description of the copy, the length of the freeze in ns, and notices about it."""
         serve = ServeOrder(
             id=order.id, peer="", volumes=order.volumes, max_freeze_ns=order.max_freeze_ns, identities=order.identities
         )
@@ -197,11 +203,11 @@ class Backups:
             replica.originals = {name: tree for name, tree in trees.items() if tree.stat().st_dev == device}
         observer.copying(replica)
         sizes = {volume.name: volume.size for volume in await replica.describe()}
-        if order.is_default:
+        if order.has_strict_limits:
             copied = sum(size for name, size in sizes.items() if name not in replica.originals)
             await headroom.require(directory, _COPY, copied)
         await replica.converge(durable=False)
-        if order.is_default:
+        if order.has_strict_limits:
             # A backup that is ended leaves its files in the repository. Only a first one is known to need the size.
             for disk, what in await _find_repository_disk(order):
                 await headroom.require(disk, what, 0 if order.repository_exists else sum(sizes.values()))
@@ -210,7 +216,9 @@ class Backups:
             await self._run_command(order)
             await replica.run_pass(Mode.LIVE)  # what the command wrote is not copied during the freeze
         taken_at = time.time_ns()
-        freeze_ns = await _run_frozen_pass(order, replica)
+        files = await _find_single_files(order, source)
+        freeze_ns = await self._freeze_and_copy(order, source, replica, files)
+        notices = _collect_notices(replica) + await _remove_secrets(order, replica)
         # A host directory has no record, so only its node and path tell it from another one.
         sources = [f"{volume.name} {volume.created_ns}" for volume in replica.volumes]
         sources += [f"{socket.gethostname()} {path}" for path in order.binds.values()]
@@ -228,18 +236,32 @@ class Backups:
             size=sum(summary.size for summary in replica.summaries.values()),
             digests={name: summary.digest for name, summary in replica.summaries.items()},
             origins=_collect_origins(order, replica),
+            single_files=sorted(files),
             is_default=order.is_default,
             is_extra=order.is_extra,
         )
-        return replica, snapshot, freeze_ns
+        return snapshot, freeze_ns, notices
 
-    async def _bind_directories(self, order: BackupOrder) -> dict[str, Path]:
+    async def _freeze_and_copy(
+        self, order: BackupOrder, source: Source, replica: Replica, files: Mapping[str, Path]
+    ) -> int:
+        """Returns the length of the freeze in ns. `files`: the single files among the data."""
+        if not files:
+            return await _run_frozen_pass(order, replica)
+        async with self._copies.temporary_directory(f"backup-{swarm_id()}") as scratch:
+            source.while_frozen = partial(journals.collect, self._local, files, scratch / "journals")
+            freeze_ns = await _run_frozen_pass(order, replica)
+            if await journals.apply(files, scratch / "journals", replica.directory):
+                await replica.digests()
+        return freeze_ns
+
+    async def _resolve_binds(self, order: BackupOrder) -> dict[str, Path]:
         directories = {}
         for name, path in order.binds.items():
             check_name(name)
             directories[name] = await pathcalls.run(path, Path(path).resolve)
-            if not await pathcalls.run(path, directories[name].is_dir):
-                raise NotFound(f"the bind mount's source {path} is not a directory on node {socket.gethostname()}")
+            if not await pathcalls.run(path, partial(_can_be_copied, directories[name])):
+                raise NotFound(f"the bind mount's source {path} is no directory or file on node {socket.gethostname()}")
             if self._local.store.root.resolve().is_relative_to(directories[name]):
                 raise InvalidArgument(f"the bind mount's source {path} contains Shoal's data root")
         return directories
@@ -254,12 +276,37 @@ class Backups:
             raise Unavailable(f"the backup command did not finish in {COMMAND_S:g} s") from None
 
 
-def _is_no_directory(path: Path) -> bool:
-    return path.exists() and not path.is_dir()
+def _can_be_copied(path: Path) -> bool:
+    return path.is_dir() or path.is_file()
+
+
+async def _find_single_files(order: BackupOrder, source: Source) -> dict[str, Path]:
+    trees = {name: source.tree_path(name) for name in order.binds}
+    return {name: tree for name, tree in trees.items() if await pathcalls.run(str(tree), tree.is_file)}
+
+
+async def _remove_secrets(order: BackupOrder, replica: Replica) -> list[str]:
+    """From the local copy. Returns a notice for each, because a restore will lack them."""
+    found = await secretfiles.find(replica.directory, order.secrets)
+    for path in found:
+        (replica.directory / path).unlink()
+    if found:
+        await replica.digests()
+    return [
+        f"{path!r} of {order.binds.get(name, name)} was left out, because it has the site's key or credentials"
+        for name, _, path in (path.partition("/") for path in found[:3])
+    ]
+
+
+async def _shares_disk(order: BackupOrder, trees: Sequence[Path]) -> bool:
+    for repository, _ in await _find_repository_disk(order):
+        devices = [(await pathcalls.run(str(path), path.stat)).st_dev for path in (repository, *trees)]
+        return devices[0] in devices[1:]
+    return False
 
 
 async def _spare_disks[T](order: BackupOrder, work: Coroutine[Any, Any, T], disks: Sequence[tuple[Path, str]]) -> T:
-    return await (headroom.guard(work, disks) if order.is_default else work)
+    return await (headroom.guard(work, disks) if order.has_strict_limits else work)
 
 
 async def _upload(order: BackupOrder, restic: Restic, directory: Path, contents: Snapshot) -> str:
@@ -270,7 +317,7 @@ async def _upload(order: BackupOrder, restic: Restic, directory: Path, contents:
         snapshot = await _spare_disks(order, restic.back_up(directory, contents), [(directory, _COPY), *local])
     except (Unavailable, Upstream) as failure:  # also if the disk was full before the guard's next look
         # Without `keep`, nothing may be removed: the user keeps all, or a check has failed.
-        may_prune = order.is_default and order.keep and not order.is_damaged
+        may_prune = order.has_strict_limits and order.keep and not order.is_damaged
         if may_prune and local and not isinstance(failure, (Damaged, Locked)):
             try:  # the files of the aborted upload would keep the disk at its limit
                 await restic.remove_unused_files()

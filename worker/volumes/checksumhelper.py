@@ -85,18 +85,23 @@ def writing(directory: Path, originals: Iterable[Path]) -> AbstractAsyncContextM
     return _start("write", (*sandbox.READ, *sandbox.WRITE), originals, [directory])
 
 
+def _list_mounts(trees: Mapping[str, Path]) -> dict[str, Path]:
+    return {path: tree for inside, tree in trees.items() for path in sandbox.tree_at(inside, tree)}
+
+
 @asynccontextmanager
 async def _start(
     action: str, capabilities: Sequence[str], readable: Iterable[Path], writable: Iterable[Path]
 ) -> AsyncIterator[Helper]:
     read = {f"/read/{number}": tree for number, tree in enumerate(readable)}
     written = {f"/write/{number}": tree for number, tree in enumerate(writable)}
+    mounts = await asyncio.to_thread(_list_mounts, read)
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with ours, theirs:
         async with sandbox.run_child(
             interpreter.command(_PROGRAM, libraries=True),
             capabilities,
-            readable={str(_LIBRARY): _LIBRARY, **read},
+            readable={str(_LIBRARY): _LIBRARY, **mounts},
             writable=written,
             stdin=theirs.fileno(),
         ) as child:

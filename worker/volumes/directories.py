@@ -36,6 +36,8 @@ def prepare_staging(path: Path) -> Path:
     """
     if not path.is_absolute() or path.resolve() != path:
         raise Conflict(f"{path} leads through a symbolic link, which a restore does not follow")
+    if path.is_mount():
+        raise Conflict(f"{path} is a mount point, which a restore cannot replace")
     _create_parents(path)
     staging = path.with_name(with_suffix(f".{path.name}", "restoring"))
     remove_tree(staging)
@@ -54,10 +56,10 @@ def _create_parents(path: Path) -> None:
 
 
 def install(complete: Path, path: Path, now: int) -> list[str]:
-    """Rename a restored directory to a path without data. A checkout's placeholders there are set aside, and their new
-    path is returned. Blocking."""
+    """Rename a restored directory or file to a path without data. A checkout's placeholders there are set aside, and
+    their new path is returned. Blocking."""
     set_aside = []
-    if path.exists() and not (path.is_dir() and Root(path).is_empty()):
+    if path.exists() and not (complete.is_dir() and path.is_dir() and Root(path).is_empty()):
         set_aside.append(str(path.rename(path.with_name(old_copy_name(path.name, now)))))
     complete.rename(path)
     sync_directory(path.parent)

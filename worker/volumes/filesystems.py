@@ -20,6 +20,8 @@ IN_MEMORY = (0x01021994, 0x858458F6)
 """tmpfs and ramfs: a write through a mapping may never change the file's ctime."""
 TIMES_AT_WRITE = (0xEF53, 0x58465342, 0x9123683E, 0xF2F52010)
 """ext4, XFS, Btrfs and F2FS: the first write to a clean mapped page changes the ctime. Others do that at a flush."""
+_SHARED = (0x6969, 0xFF534D42, 0xFE534D42, 0x00C36400, 0x01021997, 0x7461636F, 0x01161970, 0x0BD00BD0)
+"""NFS, CIFS, SMB2, Ceph, 9P, OCFS2, GFS2 and Lustre. FUSE may be a local disk, so it counts as one."""
 _REFLINKS_ACROSS_MOUNTS = (5, 18)
 
 
@@ -28,6 +30,11 @@ def kind_of(path: Path) -> int:
     info = (ctypes.c_ulong * 32)()
     libc.check(libc.libc.statfs(os.fsencode(path), info), f"statfs {path}")
     return int(info[0])
+
+
+def is_shared(path: Path) -> bool:
+    """Whether the path is on storage that outlasts this host, and has its own backups. Blocks."""
+    return kind_of(path) in _SHARED
 
 
 async def flush(path: Path) -> None:

@@ -1,5 +1,5 @@
-"""The host directories that this node has backed up or restored. A checkout at the same path has files too, so a
-restore needs this record to tell whether they are the data. Blocking."""
+"""The host directories and files that this node has backed up or restored. A checkout at the same path has files too,
+so a restore needs this record to tell whether they are the data. Blocking."""
 
 import fcntl
 import hashlib
@@ -37,7 +37,7 @@ class KnownDirectories:
 
 def _identify(path: Path) -> str:
     """With the inode's generation, because a new directory often gets the number of a removed one."""
-    with closing_fd(descriptor := os.open(path, os.O_RDONLY | os.O_DIRECTORY)):
+    with closing_fd(descriptor := os.open(path, os.O_RDONLY | os.O_NONBLOCK)):
         try:
             generation = fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, bytes(8)).hex()
         except OSError:  # tmpfs and NFS report none

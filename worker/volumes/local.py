@@ -12,8 +12,8 @@ from functools import partial
 from pathlib import Path
 
 from api.errors import Conflict, NotFound, ShoalError, Unavailable
-from api.types.container import TASK_ID_LABEL, ContainerSummary
-from api.types.mountsharing import holds_data
+from api.types.container import TASK_ID_LABEL, ContainerSummary, MountPoint
+from api.types.mountsharing import bound_device, holds_data
 from base import faultpoint, interpreter
 from base.clock import NS
 from base.supervise import to_its_end
@@ -65,13 +65,33 @@ class LocalVolumes:
         return await self._containers.list(filters={"id": list(container_ids)}) if container_ids else []
 
     async def list_writers(self, directories: Collection[Path]) -> list[str]:
-        """The IDs of the running containers with a writable bind mount in or above one of these real paths."""
+        """The IDs of the running containers with a writable mount in or above one of these real paths."""
+        if not directories:
+            return []
+        return [container.id for container, _, path in await self._list_written_paths() if _reaches(path, directories)]
+
+    async def list_mounts_of_file(self, file: Path) -> list[tuple[int, str]]:
+        """For each running container that can write to the file at this real path: its process, and its path there."""
         return [
-            container.id
-            for container in (await self._containers.list(filters={}) if directories else ())
-            for mount in container.mounts
-            if mount.type == "bind" and mount.rw and await _reaches(mount.source, directories)
+            (self._containers.get(container.id).record.pid, destination)
+            for container, destination, path in await self._list_written_paths()
+            if path == file
         ]
+
+    async def _list_written_paths(self) -> list[tuple[ContainerSummary, str, Path]]:
+        """Each writable mount of a host's path in a running container: with its destination, and its real source."""
+        return [
+            (container, mount.destination, await _resolve(source))
+            for container in await self._containers.list(filters={})
+            for mount in container.mounts
+            if mount.rw and (source := self._host_path_of(mount))
+        ]
+
+    def _host_path_of(self, mount: MountPoint) -> str:
+        if mount.type == "bind":
+            return mount.source
+        record = self.store.find(mount.name) if mount.type == "volume" else None
+        return bound_device(record.options) if record is not None and record.driver == "local" else ""
 
     async def require_unused(self, names: Collection[str]) -> None:
         for user in await self.list_users(names):
@@ -213,10 +233,13 @@ class LocalVolumes:
                 log.error("failed to unpause container=%s error=%s", path.name[:12], error)
 
 
-async def _reaches(source: str, directories: Collection[Path]) -> bool:
-    path = Path(source)
+async def _resolve(source: str) -> Path:
     with suppress(Unavailable, OSError):  # another container's storage that hangs must not fail this backup
-        path = Path(await pathcalls.run(source, partial(os.path.realpath, source)))
+        return Path(await pathcalls.run(source, partial(os.path.realpath, source)))
+    return Path(source)
+
+
+def _reaches(path: Path, directories: Collection[Path]) -> bool:
     # An agent that mounts the whole host writes no service's data.
     is_above = holds_data(str(path)) and any(directory.is_relative_to(path) for directory in directories)
     return is_above or any(map(path.is_relative_to, directories))

@@ -66,6 +66,7 @@ _REFUSAL = re.compile(
 """The reasons that no retry changes. Any other may pass, so restic goes on until `OPEN_S`."""
 _DIGEST = "sha256."
 _ORIGIN = "origin."
+_SINGLE_FILE = "single-file."
 _BAD_PACK = "bad-pack="
 """Begins the tags of a damaged snapshot that name the files which the check has found."""
 _LOCKED = "repository is already locked"
@@ -243,6 +244,7 @@ class Restic:
         facts = {"node": contents.node.replace(",", "-"), "files": contents.files, "size": contents.size}
         facts |= {f"{_DIGEST}{name}": digest for name, digest in contents.digests.items()}
         facts |= {f"{_ORIGIN}{name}": origin for name, origin in contents.origins.items()}
+        facts |= {f"{_SINGLE_FILE}{name}": "true" for name in contents.single_files}
         tags = ",".join([_format_tags(contents), *(f"{name}={value}" for name, value in facts.items())])
         options = ["--json", "--quiet", "--force", f"--host={contents.name}", f"--tag={tags}", f"--time={time}"]
         return await self._make_snapshot(TAG, [*options, "--", *contents.volumes], directory, contents.files)
@@ -557,6 +559,7 @@ def _to_snapshot(snapshot: ListedSnapshot) -> Snapshot:
         size=-1 if size is None else size,
         digests={name.removeprefix(_DIGEST): value for name, value in tags.items() if name.startswith(_DIGEST)},
         origins={name.removeprefix(_ORIGIN): value for name, value in tags.items() if name.startswith(_ORIGIN)},
+        single_files=sorted(name.removeprefix(_SINGLE_FILE) for name in tags if name.startswith(_SINGLE_FILE)),
         failed=TAG + FAILED in snapshot.tags,
         damaged=DAMAGED in snapshot.tags,
         is_default=DEFAULT in snapshot.tags,

@@ -70,8 +70,8 @@ class Restores:
         return await to_its_end(replace_volumes(self._local, replaced, now + 1))
 
     async def restore_directory(self, repository: Repository, order: RestoreOrder) -> list[str]:
-        """The directory appears only when it is complete, and in the place of files only with `order.replace`, which
-        sets them aside. One that already has the snapshot's data, or newer data, stays. Returns what was set aside."""
+        """The directory or file appears only when it is complete, and in the place of files only with `order.replace`,
+        which sets them aside. One that has the snapshot's data, or newer data, stays. Returns what was set aside."""
         (name,) = order.names
         check_name(name)
         path, restic = Path(order.directory), Restic(repository, self._cache)
@@ -88,17 +88,25 @@ class Restores:
             await download(restic, order.snapshot, [name], staging / "files")
             await flush(staging)
             await _require_free(order)
-            await asyncio.to_thread(known.remember, path, snapshot.time, staging / "files" / name)
-            return await to_its_end(
-                asyncio.to_thread(directories.install, staging / "files" / name, path, time.time_ns())
-            )
+            complete = staging / "files" / name
+            if name in snapshot.single_files:
+                complete = _find_single_file(complete, snapshot)
+            await asyncio.to_thread(known.remember, path, snapshot.time, complete)
+            return await to_its_end(asyncio.to_thread(directories.install, complete, path, time.time_ns()))
         finally:
             await to_its_end(asyncio.to_thread(remove_tree, staging))
 
     async def _is_copy(self, path: Path, digest: str) -> bool:
         """Whether a user has copied the snapshot's files there."""
         tree = await pathcalls.run(str(path), path.resolve)
-        return tree.is_dir() and await compute_digest(tree, self._cache) == digest
+        return await compute_digest(tree, self._cache) == digest
+
+
+def _find_single_file(directory: Path, snapshot: Snapshot) -> Path:
+    entries = list(directory.iterdir())
+    if len(entries) != 1 or not entries[0].is_file(follow_symlinks=False):
+        raise NotFound(f"snapshot {snapshot.id} lacks the file of {directory.name}")
+    return entries[0]
 
 
 async def _require_free(order: RestoreOrder) -> None:

@@ -54,7 +54,7 @@ async def send(stream: PeerStream, directory: Path) -> None:
         async with sandbox.run_child(
             ["rsync", "--server", "--daemon", "--config=/rsyncd.conf", "."],
             (*sandbox.READ, "SETUID", "SETGID", "SYS_ADMIN"),
-            readable={VOLUME: directory},
+            readable=await asyncio.to_thread(sandbox.tree_at, VOLUME, directory),
             files={"/rsyncd.conf": _CONFIG},
             stdin=theirs.fileno(),
             stdout=theirs.fileno(),

@@ -25,6 +25,11 @@ WRITE = ("DAC_OVERRIDE", "CHOWN", "FOWNER", "FSETID")
 _OTHER_USER = 1000
 
 
+def tree_at(inside: str, tree: Path) -> dict[str, Path]:
+    """Return the mount that shows a tree at this path of a sandbox. A single file appears as a directory with it."""
+    return {f"{inside}/{tree.name}" if tree.is_file() else inside: tree}
+
+
 @asynccontextmanager
 async def run_child(
     argv: Sequence[str],

@@ -3,7 +3,7 @@
 import asyncio
 import socket
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
@@ -38,7 +38,9 @@ class Source:
     """Serves the passes of one order, and keeps their checksums."""
 
     def __init__(self, local: LocalVolumes, binds: Mapping[str, Path] | None = None, container_id: str = "") -> None:
-        """`binds`: host directories to copy beside the volumes, and a container that has to be frozen for them."""
+        """`binds`: host paths to copy beside the volumes, and a container that has to be frozen for them."""
+        self.while_frozen: Callable[[], Awaitable[None]] | None = None
+        """Further work for the freeze."""
         self.last_pass_s = 0.0
         """How long the last pass would have frozen the containers."""
         self._local = local
@@ -100,6 +102,8 @@ class Source:
                     async with local.freeze(
                         partial(self._list_containers, names), names, order.max_freeze_ns
                     ) as frozen:
+                        if self.while_frozen is not None:
+                            await self.while_frozen()
                         await self._send(helper, stream, request, volumes)
                     freeze_ns = frozen[0]
         faultpoint.reach("copy.served")

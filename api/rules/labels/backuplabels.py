@@ -7,8 +7,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.labels import BACKUP, BACKUP_COMMAND
-from api.types.mountsharing import is_local_volume, is_system_path
+from api.rules.volumes.datamounts import is_data
+from api.types.labels import BACKUP, BACKUP_COMMAND, DEPLOYED_BY
+from api.types.mountsharing import has_path, is_local_volume, is_system_path
 from api.types.swarm import Mount, ServiceSpec
 
 BINDS: Final = "shoal.backup.binds"
@@ -39,7 +40,7 @@ def can_copy_mount(spec: ServiceSpec, mount: Mount) -> bool:
     """Whether a backup can include this mount, whatever the service's other mounts are."""
     if spec.mode.on_each_node or spec.mode.is_job or _varies(mount.source):
         return False
-    return mount.type == "bind" or (is_local_volume(mount) and not _has_options(mount))
+    return has_path(mount) or (is_local_volume(mount) and not _has_options(mount))
 
 
 def _has_options(mount: Mount) -> bool:
@@ -73,7 +74,8 @@ def with_schedule(earlier: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
 def _is_accepted(spec: ServiceSpec, labels: dict[str, str]) -> bool:
     try:
-        check_mounts(replace(spec, labels=labels))
+        others = {name: value for name, value in spec.labels.items() if not is_backup_label(name)}
+        check_mounts(replace(spec, labels=others | labels))
     except InvalidArgument:
         return False
     return True
@@ -96,7 +98,11 @@ def check_volumes(spec: ServiceSpec, label: str) -> None:
     if spec.mode.on_each_node or spec.mode.is_job:
         raise InvalidArgument(f"label {label} works only for replicated services, not in mode {spec.mode.name}")
     mounts = [mount for mount in spec.task_template.container_spec.mounts if is_local_volume(mount)]
-    if not mounts and not (label == BACKUP and included_binds(spec.labels)):
+    has_paths = label == BACKUP and bool(included_binds(spec.labels))
+    if label == BACKUP and DEPLOYED_BY in spec.labels:  # its backups have all its data, and copy a device as a path
+        has_paths = has_paths or any(map(is_data, spec.task_template.container_spec.mounts))
+        mounts = [mount for mount in mounts if not has_path(mount)]
+    if not mounts and not has_paths:
         raise InvalidArgument(
             f"label {label}: the service has no named local volume (example: --mount source=data,target=/data)"
         )

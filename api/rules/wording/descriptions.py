@@ -228,7 +228,7 @@ quotation itself."""
 
 OWN_CHECKS: Final = frozenset(
     "inodes volume-disk mount memory forwarding conntrack open-files clock clock-drift no-leader alerts heartbeat "  # noqa: SIM905
-    "client-certificate deployment-failed deployment-abandoned deployment-incomplete "
+    "unprotected-data client-certificate deployment-failed deployment-abandoned deployment-incomplete "
     "split node-down flapping clone raft-log node-certificate disk mtu low-mtu label port address no-route site-down "
     "http-errors update-stalled run-overdue no-success schedule volume-left volume-shared volume-lost volume-home "
     "pids cpu slow-disk no-backup deployment old-release service-down two-writers volume-changed rare-errors".split()

@@ -211,7 +211,8 @@ FIELDS: Final[dict[str, Fields]] = {
     "site.StopBackup": Fields("Slot Stopped Pending Snapshot", Error=mask_error),
     "site.SiteReport": Fields(
         "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held "
-        "Unchecked MissingData PendingData EarlierData StopBackups RemovedServices Directories",
+        "Unchecked MissingData PendingData EarlierData StopBackups RemovedServices Directories IsDeclined",
+        BuildError=mask_error,
         DataError=mask_error,
         Waiting=mask_error,
         Repository=mask_text,

@@ -7,9 +7,11 @@ from typing import Final
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
 from api.types.site import (
+    BUILD_HINT,
     CHECK_HINT,
     CHECK_WEEKS,
     DATA_HINT,
+    SET_UP_HINT,
     SiteForgetBody,
     SiteForgetView,
     SiteReport,
@@ -93,11 +95,15 @@ def _confirm_key(args: argparse.Namespace) -> None:
 
 
 def turn_off(client: Client, args: argparse.Namespace) -> str:
-    # Without a repository, nothing is taken away.
-    steps = ["stop backing up the site's state, and all data without a backup label"]
-    if (report_of(client).repository or args.dry_run) and not confirm(steps, args):
+    report = report_of(client)
+    steps = ["send no alert about data without a backup"]
+    if report.repository:
+        steps.insert(0, "stop backing up the site's state, and all data without a backup label")
+    if (not report.is_declined or args.dry_run) and not confirm(steps, args):
         return consent.DRY_RUN
     client.request("DELETE", "/swarm/site")
+    if not report.repository:
+        return conclude("the site has no backup, and sends no alert about that", f"To undo that, {SET_UP_HINT}")
     result = "the site is no longer backed up; the repository keeps its snapshots"
     return conclude(result, "To turn the backup on again, run shoal site set with the same repository and key")
 
@@ -140,7 +146,8 @@ def _describe_failure(report: SiteReport) -> str:
     if report.check_error:
         return f"the last check could not read the backup: {report.check_error}. Hint: {CHECK_HINT}"
     if report.missing_builds:
-        return f"snapshot {report.snapshot} lacks the build of {', '.join(report.missing_builds)}, which no node has"
+        reason = f": {report.build_error}. Hint: {BUILD_HINT}" if report.build_error else ", which no node has"
+        return f"snapshot {report.snapshot} lacks the build of {', '.join(report.missing_builds)}{reason}"
     if report.data_error:
         return f"the backup lacks the data of {report.data_error}. Hint: {DATA_HINT}"
     if names := sorted(report.earlier_data):  # whoever gives up a host now would lose the writes since their snapshots

@@ -23,7 +23,7 @@ def find_warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
         yield f"the backup of the site waits: {report.waiting}", "see restic list locks"
     if report.held:
         yield f"the restore of {', '.join(report.held)} is not complete", "run shoal site restore again"
-    if report.rehearsal or report.replaced_by:
+    if report.rehearsal or report.replaced_by or report.is_declined:
         return
     if report.services and not report.repository:
         yield "the site has no backup, so the loss of its hosts would be final", SET_UP_HINT

@@ -17,7 +17,6 @@ from base.clock import NS, rfc3339nano
 from manager.data import origins
 from manager.data.membership import is_superseded, may_run, select_users
 from manager.labels import backuppolicy
-from manager.labels.backuppolicy import bind_sources, has_backups
 from manager.labels.volumelabels import volume_names
 from manager.store.view import View
 from manager.volumes.defaultbackups import describe_owners, find_owners
@@ -70,7 +69,7 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
         if volume_set.members:
             for name in volume_set.missing:
                 rows[volume_set.node_id, name] = row(volume_set.node_id, name)
-    ranks: dict[tuple[str, str], tuple[bool, int]] = {}
+    ranks: dict[tuple[str, str, str], tuple[bool, int]] = {}
     for service in view.all(Service):
         places = list(_iter_slot_places(view, service))
         if not places:
@@ -80,26 +79,26 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
                     listed_row.named_by = [*listed_row.named_by, service.spec.name]
         for node_id, number, label in places:
             slot = service.slots.get(number)
-            names = [
-                *(name for name in volume_names(service, number) if not is_superseded(service, number, name)),
-                *(bind_sources(service, number) if has_backups(view, service) else ()),
-            ]
+            names = [name for name in volume_names(service, number) if not is_superseded(service, number, name)]
+            entries = {name: row(node_id, name) for name in names}
+            # Two services may mount other directories at one path, or one directory at other paths.
+            for name, path in backuppolicy.list_data_paths(service, number).items():
+                unlisted = SwarmVolume(name=name, node_id=node_id, node=view.node_name(node_id), driver="bind")
+                entries[name] = rows.setdefault((node_id, path), replace(unlisted, path=path))
+            covered = {*backuppolicy.volume_names(service, number), *backuppolicy.bind_sources(service, number)}
             present = (
                 origins.origins_of_slot(view, service, number) if slot is not None and slot.backup is not None else {}
             )
-            for entry in (row(node_id, name) for name in names):
-                if is_bind_name(entry.name):
-                    entry.driver, rows[node_id, entry.name] = "bind", entry
-                entry.slots = [*entry.slots, label]
-                is_covered = is_bind_name(entry.name) or entry.name in backuppolicy.volume_names(service, number)
-                if slot is not None and slot.backup is not None and slot.home == node_id and is_covered:
-                    backup = _backup_view(view, slot.backup, entry.name, present.get(entry.name, ""))
+            for name, entry in entries.items():
+                entry.slots = list(dict.fromkeys([*entry.slots, label]))
+                if slot is not None and slot.backup is not None and slot.home == node_id and name in covered:
+                    backup = _backup_view(view, slot.backup, name, present.get(name, ""))
                     backup.shared = describe_owners(find_owners(view, service, number))
                     entry.backups = entry.backups | {label: backup}
                     # A slot that was scaled away keeps its last status, which says nothing about later backups.
                     rank = (not slot.removed_at, slot.backup.started_at)
-                    if rank >= ranks.setdefault((node_id, entry.name), rank):
-                        entry.backup, ranks[node_id, entry.name] = backup, rank
+                    if rank >= ranks.setdefault((node_id, entry.name, entry.path), rank):
+                        entry.backup, ranks[node_id, entry.name, entry.path] = backup, rank
     for volume_set in view.all(VolumeSet):
         present, targets = origins.origins_of_set(volume_set), list_move_targets(view, volume_set)
         for entry in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
@@ -172,7 +171,7 @@ def _find_slot_ahead(view: View, status: BackupStatus) -> str:
 
 
 def _backup_view(view: View, status: BackupStatus, volume: str, origin: str) -> BackupView:
-    ahead, error = _find_slot_ahead(view, status), status.error
+    ahead, error = _find_slot_ahead(view, status), status.error or status.lacking.get(volume, "")
     # restic does not store again what it believes to have, so a new snapshot shares the damage.
     if not error and status.snapshot and (damage := describe_damage(view, status)):
         error = f"snapshot {status.snapshot} was made, but may not restore: {damage}"

@@ -53,6 +53,7 @@ def build_survey(
         outdated |= {(copy.node_id, copy.name) for copy in volume_set.other_copies}
         outdated |= {(old.node_id, name) for old, name in listing.old_copies(volume_set)}
     rows = [row for row in listing.list_volumes(view, volumes) if (row.node_id, row.name) not in outdated]
+    rows = [row for row in rows if row.driver != "bind"]  # only the nodes know whether a path has files
     responded = volumes.keys() & (volumes if directories is None else directories).keys()
     silent = [node.id for node in view.all(Node) if node.id not in responded]
     return Survey([*rows, *directory_rows(view, directories or {})], silent)

@@ -49,6 +49,8 @@ def admit(view: View, survey: Survey, stack: str, request: DataRequest, this_nod
         _check_scaling(plan)
         return Admission(plan.result, {}, {})
     specs, counts = _declared_services(view, stack, request)
+    for service in plan.services:  # the rules ask what is data
+        service.record = unprotected.with_project_paths(plan, service, service.record)
     nodes = assign_nodes(plan, this_node)
     changes.check(plan)
     sharing.check(plan, specs, nodes)
@@ -56,7 +58,7 @@ def admit(view: View, survey: Survey, stack: str, request: DataRequest, this_nod
     stored = {}
     for service in plan.services:
         record = _declared_record(service, counts.get(service.name))
-        record = replace(record, project_paths=unprotected.list_project_paths(plan, service))
+        record = unprotected.with_project_paths(plan, service, record)  # it may have got another service's record
         if record.mounts or record.accepted:
             stored[service.name] = record
     for name, earlier in plan.result.replaces.items():

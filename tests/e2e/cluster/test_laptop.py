@@ -84,7 +84,7 @@ STEPS = [
     ("site", "", 0, "backup"),
     ("site status", "", 0, "backup"),
     ("site set", "--keep daily=7", 1, "repository"),
-    ("site off", "", 0, "no longer backed up"),
+    ("site off", "--yes", 0, "sends no alert"),
     ("site backup", "", 1, "backup"),
     ("site snapshots", "", 1, "repository"),
     ("site forget", "other --dry-run", 1, "backup"),

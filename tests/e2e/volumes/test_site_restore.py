@@ -1,9 +1,12 @@
 """A site is backed up, copied while it runs, destroyed with all its hosts, and restored on others."""
 
 import json
+import os
 import re
 import shlex
 import shutil
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -151,6 +154,77 @@ def test_the_first_guides_site_comes_back_whole_without_a_label(lab, tmp_path):
     user.shoal("m2", "volume", "restore", "shop_db", "--replace", "--yes")
     assert "frozen for" in user.shoal("m2", "volume", "backup", "shop_web")
     assert "warning" not in user.shoal("m2", "site", "backup")
+
+
+ALL_DATA = """
+services:
+  app:
+    image: busybox
+    init: true
+    command: [{python}, -I, /writer.py]
+    volumes: [data:/data, device:/device, /var/lib/media:/media, ./app.db:/app.db, ./uploads:/uploads,
+      ./writer.py:/writer.py:ro, /usr:/usr:ro, /lib:/lib:ro, /lib64:/lib64:ro, "{prefix}:{prefix}:ro"]
+  leaky:
+    build: .
+    init: true
+    command: sleep 1d
+volumes:
+  data:
+  device: {{driver_opts: {{type: none, o: bind, device: /var/lib/device}}}}
+"""
+WRITER = """
+import itertools, os, sqlite3, time
+database = sqlite3.connect("/app.db", autocommit=True)
+is_new = not database.execute("SELECT * FROM sqlite_schema").fetchall()
+database.executescript("PRAGMA journal_mode=wal; CREATE TABLE IF NOT EXISTS rows (number)")
+if not is_new:
+    print("restored", *database.execute("SELECT count(*) FROM rows").fetchone(), flush=True)
+    time.sleep(86400)
+for number in itertools.count(1):
+    database.execute("INSERT INTO rows VALUES (?)", [number])
+    for directory in ("/uploads", "/media", "/device", "/data"):
+        with open(f"{directory}/rows", "a") as file:
+            print(number, file=file)
+    time.sleep(0.2)
+"""
+
+
+def test_every_kind_of_data_comes_back_with_its_acknowledged_rows(lab, tmp_path):
+    user, project = User(lab, tmp_path), tmp_path / "shop"
+    (project / "uploads").mkdir(parents=True)
+    (project / "app.db").touch()
+    (project / "writer.py").write_text(WRITER)
+    (project / "Dockerfile").write_text("FROM busybox\nCOPY key /\n")
+    for key in (tmp_path / "site.key", project / "key", project / "uploads/key"):
+        key.write_text("a key that the user has chosen, and copied\n")
+    python = os.path.realpath(sys.executable)
+    (project / "compose.yaml").write_text(ALL_DATA.format(python=python, prefix=Path(python).parents[1]))
+    swarm.form(lab, members=["m1", "w1"])
+    lab.run("m1", "mkdir", "/var/lib/media", "/var/lib/device").check_returncode()
+    deploy = ("deploy", "-f", "shop/compose.yaml")
+    user.shoal("m1", *deploy)
+    assert "shop_app has no backup on another disk" in user.shoal("m1", "alerts")
+    assert "'/key' of a build" in user.shoal("m1", "site", "set", *user.source, "--yes", status=1)
+    (project / "key").write_text("another file")
+    user.shoal("m1", *deploy)
+
+    def last_row(host, directory):
+        return int(user.shoal(host, "exec", "shop_app", "--", "tail", "-n1", f"{directory}/rows"))
+
+    acknowledged = last_row("m1", "/data")
+    user.shoal("m1", "site", "backup")
+    assert "/var/lib/media" in user.shoal("m1", "volume", "ls")
+    user.destroy("m1", "w1")
+    (project / "app.db").unlink()  # the lab's hosts share this directory
+    shutil.rmtree(project / "uploads")
+
+    swarm.form(lab, members=["m2", "w2"])
+    user.shoal("m2", "site", "restore", *user.source, "--take-over", "--yes")
+    restored = until(lambda: re.search(r"restored (\d+)", user.shoal("m2", "logs", "shop_app")), what="the rows")
+    rows = [int(restored[1]), *(last_row("m2", path) for path in ("/uploads", "/media", "/device", "/data"))]
+    assert min(rows) >= acknowledged
+    assert max(rows) - min(rows) <= 1, "they are of one moment"
+    assert os.listdir(project / "uploads") == ["rows"]
 
 
 def test_the_ingress_network_makes_room_for_a_subnet_of_the_site(lab, tmp_path):

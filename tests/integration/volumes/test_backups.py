@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 from msgspec.structs import replace
 
-from api.errors import Conflict, Internal, InvalidArgument, NotFound, Unavailable, Upstream
+from api.errors import Conflict, Internal, InvalidArgument, Unavailable, Upstream
 from api.rules.volumes.volumenames import bind_name
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import BackupOrder, Repository
@@ -667,16 +667,6 @@ async def test_a_default_backup_freezes_nothing_if_the_limit_is_too_short(node, 
     await backups._require_short_freeze(order(location), source, replica)
     with pytest.raises(Unavailable, match="above half the freeze limit"):
         await backups._require_short_freeze(order(location, freeze_timed_out=True), source, replica)
-
-
-async def test_a_single_file_that_no_label_names_is_left_out(node, location, tmp_path):
-    await volume(node)
-    (tmp_path / "app.conf").write_text("setting")
-    binds = {"conf": str(tmp_path / "app.conf")}
-    made = await node.backups.run(order(location, binds=binds, optional=["conf", "data"]))
-    assert (made.left_out, list(made.origins)) == (["conf"], ["data"])
-    with pytest.raises(NotFound, match="is not a directory"):
-        await node.backups.run(order(location, binds=binds))
 
 
 async def test_a_directory_is_restored_only_where_there_is_no_data(node, location, tmp_path):

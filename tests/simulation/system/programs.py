@@ -150,6 +150,9 @@ async def output(repository, argv, environment=None, stall_s=0, cwd="/", **_sand
     match argv[0]:
         case "restic":
             return await repository.run(argv[1:], Path(cwd))
+        case "find":  # all files, whatever their size
+            paths = (path.relative_to(cwd) for path in Path(cwd).rglob("*") if path.is_file())
+            return 0, b"".join(bytes(path) + b"\0" for path in paths), ""
         case "du":
             return 0, b"4096\t.", ""
         case "sync" if "--file-system" in argv:

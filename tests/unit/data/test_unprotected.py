@@ -1,4 +1,4 @@
-"""Which of a project's directories the default backups get, and what the plan says about the others."""
+"""Which of a project's paths are data, and what the plan says about data that no backup can have."""
 
 import pytest
 from msgspec.structs import replace
@@ -6,12 +6,13 @@ from msgspec.structs import replace
 from api.types.dataplan import DataRequest, DataService
 from api.types.levels import LEVEL
 from api.types.objects import Node
+from api.types.swarm import GlobalService, ServiceMode
 from manager.data.plan.admit import admit
 from manager.data.plan.state import Survey
 from tests.unit.data.stacks import Swarm, specs_of
 
 
-def admitted(swarm, labels=None, home_paths=()):
+def admitted(swarm, mode=None, is_restore=False, **given):
     for node in swarm.view.all(Node):
         swarm.put(replace(node, description=replace(node.description, level=LEVEL)))
     mounts = [
@@ -19,23 +20,33 @@ def admitted(swarm, labels=None, home_paths=()):
         {"type": "volume", "source": "data", "target": "/d"},
     ]
     (spec,) = specs_of({"db": {"image": "db", "volumes": mounts}})
-    spec = replace(spec, labels=spec.labels | {"com.docker.stack.deployed-by": "shoal"} | (labels or {}))
-    service = DataService(spec=spec, project_paths=["/p/up"], home_paths=home_paths)
-    admission = admit(swarm.view, Survey((), ()), "s", DataRequest(services=[service]), "m1")
+    spec = replace(spec, labels=spec.labels | {"com.docker.stack.deployed-by": "shoal"}, mode=mode or spec.mode)
+    service = DataService(spec=spec, project_paths=["/p/up"], **{"home_paths": []} | given)
+    admission = admit(swarm.view, Survey((), ()), "s", DataRequest(services=[service], is_restore=is_restore), "m1")
     return spec, admission.records["s_db"], "no backup covers /up" in " ".join(admission.plan.warnings)
 
 
 @pytest.mark.parametrize(
-    ("home_paths", "expected"), [([], (["/p/up"], False)), (["/p/up"], ([], True)), (None, ([], True))]
+    ("given", "expected"),
+    [
+        ({}, []),
+        ({"home_paths": ["/p/up"]}, ["/p/up"]),
+        ({"home_paths": None}, ["/p/up"]),
+        ({"tracked_files": ["/p/up"]}, ["/p/up"]),
+    ],
 )
-def test_a_directory_with_the_home_directory_is_not_recorded(home_paths, expected):
-    _, record, warns = admitted(Swarm(), home_paths=home_paths)
-    assert (record.project_paths, warns) == expected
+def test_a_home_directory_and_a_tracked_file_are_no_data(given, expected):
+    _, record, warns = admitted(Swarm(), **given)
+    assert (record.ignored_paths, warns) == (expected, False)
 
 
-def test_the_plan_names_the_directory_that_a_new_label_leaves_out():
+def test_a_file_is_data_again_once_git_no_longer_tracks_it():
     swarm = Swarm()
-    spec, record, _ = admitted(swarm)
+    spec, record, _ = admitted(swarm, tracked_files=["/p/up"])
     swarm.run(spec, ["m1"], record)
-    assert admitted(swarm, {"shoal.backup": "@daily"})[2]
-    assert not admitted(swarm, {"shoal.backup": "@daily", "shoal.backup.binds": "/up"})[2]
+    assert admitted(swarm, is_restore=True)[1].ignored_paths == ["/p/up"], "a rollback reads no file"
+    assert admitted(swarm)[1].ignored_paths == []
+
+
+def test_the_plan_names_the_data_of_a_global_service():
+    assert admitted(Swarm(), mode=ServiceMode(global_=GlobalService()))[2]

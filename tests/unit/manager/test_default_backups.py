@@ -63,6 +63,10 @@ def starts(service, *more, **options):
     return status is not None and bool(status.run_id)
 
 
+def reported(service, node_id, result, now, host=None):
+    return backups.apply_report(view_of(SITE, host or node(), service), service, node_id, result, now)
+
+
 def orders(service, *more, site=SITE):
     return [order for _, order in backups.serialize_orders(view_of(site, node(), service, *more), [service], NIGHT)]
 
@@ -72,7 +76,7 @@ def order_of(service, *more, site=SITE):
     return order
 
 
-def test_the_default_has_the_writable_volumes_and_the_projects_directories():
+def test_the_default_has_all_data():
     with_options = VolumeOptions(driver_config=Driver(name="local", options={"o": "bind", "device": "/srv/x"}))
     mounts = [
         DATA,
@@ -81,8 +85,10 @@ def test_the_default_has_the_writable_volumes_and_the_projects_directories():
         Mount(type="volume", source="seed", target="/seed", read_only=True),
         Mount(type="volume", source="device", target="/device", volume_options=with_options),
         Mount(type="bind", source="/srv/media", target="/media"),
+        Mount(type="bind", source="/var/log/app", target="/logs"),
     ]
     order = order_of(deployed(labels={"shoal.disposable": "/cache"}, mounts=mounts))
+    assert list(order.paths.values()) == ["/srv/x", "/srv/media"]
     assert (order.volumes, list(order.binds.values())) == (["data"], [UPLOADS.source])
     assert (order.is_default, order.keep, order.max_freeze_ns) == (True, {"daily": 14}, 30 * NS)
 
@@ -96,10 +102,10 @@ def test_other_services_have_no_default():
     assert backuppolicy.policy_of(view_of(SITE), service).is_default
 
 
-def test_a_label_keeps_its_settings_and_its_data():
+def test_a_label_has_its_own_settings_and_leaves_no_data_out():
     order = order_of(deployed(labels={"shoal.backup": "@hourly"}, mounts=[DATA, UPLOADS]))
     assert (order.is_default, order.keep, order.max_freeze_ns) == (False, {}, 30 * NS)
-    assert (order.volumes, order.binds) == (["data"], {})
+    assert (order.volumes, list(order.paths.values())) == (["data"], [UPLOADS.source])
 
 
 def test_the_default_leaves_a_volume_to_the_label_of_another_service():
@@ -133,7 +139,7 @@ def test_they_give_way_to_a_deployment():
 
 
 def fail(service, now, **report):
-    return backups.apply_report(planned(service, now=now), "a", VolumeReport(id="run", error="no", **report), now)
+    return reported(planned(service, now=now), "a", VolumeReport(id="run", error="no", **report), now)
 
 
 def test_a_failure_before_the_copy_is_repeated_after_ten_minutes():
@@ -171,14 +177,14 @@ def test_a_request_gets_a_new_snapshot_of_all_data(labels, removed_at):
     assert state(service) == (["db.1"], ["db"])
     service = planned(service, now=NIGHT + 2 * NS, site=REQUESTED)
     assert state(service) == (["db.1"], []), "no backup has begun"
-    service = backups.apply_report(service, "a", VolumeReport(id="run", done=True, snapshot="new"), NIGHT + 3 * NS)
+    service = reported(service, "a", VolumeReport(id="run", done=True, snapshot="new"), NIGHT + 3 * NS)
     assert state(service) == ([], [])
     assert not starts(service, now=NIGHT + HOUR, site=REQUESTED)
 
 
 def test_a_run_that_began_before_the_request_does_not_answer_it():
     service = planned(planned(deployed()), now=NIGHT + 2 * NS, site=REQUESTED)
-    service = backups.apply_report(service, "a", VolumeReport(id="run", done=True, snapshot="s"), NIGHT + 3 * NS)
+    service = reported(service, "a", VolumeReport(id="run", done=True, snapshot="s"), NIGHT + 3 * NS)
     assert siterequests.list_pending(view_of(REQUESTED, node(), service), REQUESTED) == ["db.1"], "it counts as done"
     assert starts(service, now=NIGHT + 4 * NS, site=REQUESTED)
 
@@ -200,7 +206,7 @@ def test_the_report_has_the_backup_of_a_stop(labels, result):
     assert state(service) == (True, ""), "an earlier snapshot counts"
     service = planned(service, now=NIGHT + 2 * NS)
     assert state(service) == (True, "")
-    ended = backups.apply_report(service, "a", VolumeReport(id="run", **result), NIGHT + 3 * NS)
+    ended = reported(service, "a", VolumeReport(id="run", **result), NIGHT + 3 * NS)
     assert state(ended) == (False, result.get("error") or "last")
 
 
@@ -214,7 +220,7 @@ def test_the_start_of_one_user_repeats_the_backup_for_another_that_stays_stopped
 def test_a_request_ends_with_its_snapshot_whatever_the_retention_and_later_runs_do():
     service = planned(deployed(labels=YEARLY, status=RECENT), now=NIGHT + 2 * NS, site=REQUESTED)
     result = VolumeReport(id="run", snapshot="new", error="old snapshots were not removed")
-    service = backups.apply_report(service, "a", result, NIGHT + 3 * NS)
+    service = reported(service, "a", result, NIGHT + 3 * NS)
     later = planned(service, now=NIGHT + HOUR, site=REQUESTED)
     assert later.slots[1].backup.run_id
     for found in (report(view_of(REQUESTED, node(), state), NIGHT + HOUR) for state in (service, later)):
@@ -267,12 +273,12 @@ def test_what_a_certificate_can_cause_is_no_scheduled_snapshot():
     by_certificate = requested(deployed(status=RECENT), by_certificate=True)
     assert is_extra(by_certificate), "the certificate's backup"
     assert is_extra(replace(deployed(status=RECENT), stopped_at=NIGHT + NS)), "the backup of a stop"
-    failed = backups.apply_report(by_certificate, "a", VolumeReport(id="run", error="a task has ended"), NIGHT + HOUR)
+    failed = reported(by_certificate, "a", VolumeReport(id="run", error="a task has ended"), NIGHT + HOUR)
     assert is_extra(failed, NIGHT + 2 * HOUR), "its retry"
 
     assert not is_extra(failed, NIGHT + 24 * HOUR)
     assert not is_extra(requested(failed))
-    made = backups.apply_report(by_certificate, "a", VolumeReport(id="run", snapshot="s", done=True), NIGHT + HOUR)
+    made = reported(by_certificate, "a", VolumeReport(id="run", snapshot="s", done=True), NIGHT + HOUR)
     assert not is_extra(made, NIGHT + 24 * HOUR)
 
 
@@ -305,7 +311,7 @@ def test_damage_lasts_until_a_check_of_the_same_share_passes():
     seen = []
     for result in results:
         status = replace(service.slots[1].backup, run_id="run", node_id="a", checking=True)
-        service = backups.apply_report(deployed("a", OWN, status=status), "a", VolumeReport(id="run", **result), NIGHT)
+        service = reported(deployed("a", OWN, status=status), "a", VolumeReport(id="run", **result), NIGHT)
         damage = repositorychecks.describe_damage(view_of(service, other), other.slots[1].backup)
         seen.append(("restic repair index" in damage, service.slots[1].backup.checked_shares))
     assert seen == [(True, 0), (True, 0), (False, 1)]
@@ -373,7 +379,7 @@ def test_shared_data_belongs_to_its_oldest_service():
 
 def test_a_freeze_that_timed_out_is_remembered_until_a_snapshot_or_a_request():
     def after(service, **result):
-        ended = backups.apply_report(service, "a", VolumeReport(id="run", has_copied=True, **result), NIGHT)
+        ended = reported(service, "a", VolumeReport(id="run", has_copied=True, **result), NIGHT)
         return ended, planned(ended, now=NIGHT + 48 * HOUR)
 
     failed, running = after(planned(deployed()), error="timeout", freeze_timed_out=True)
@@ -406,11 +412,12 @@ def test_the_key_stays_out_of_the_backups(tmp_path, monkeypatch):
 def test_a_new_disposable_label_takes_backups_away():
     def lost(before, after):
         specs = [deployed(labels=labels, mounts=[DATA, UPLOADS]).spec for labels in (before, after)]
-        return [gone.subject for gone in withdrawals.find_disposed({"db": specs[0]}, specs[1:], [UPLOADS.source])]
+        return [gone.subject for gone in withdrawals.find_disposed({"db": specs[0]}, specs[1:], [])]
 
     assert lost({"shoal.disposable": "/data"}, {"shoal.disposable": "true"}) == ["/uploads of db"]
     assert lost({}, {"shoal.disposable": "/data"}) == ["/data of db"]
-    assert lost(OWN, OWN | {"shoal.disposable": "true"}) == lost({}, {}) == []
+    assert lost(OWN, OWN | {"shoal.disposable": "true"}) == ["/uploads of db"], "the label keeps its volumes"
+    assert lost({}, {}) == []
 
 
 def test_a_label_that_has_failed_fails_the_sites_backup():

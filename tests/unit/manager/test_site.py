@@ -459,7 +459,7 @@ async def test_a_file_that_cannot_be_downloaded_is_no_damage(reason, error, tmp_
 
 @pytest.mark.parametrize(("read_only", "unprotected"), [(True, []), (False, ["logs"])])
 def test_a_read_only_bind_of_a_global_service_needs_no_backup(read_only, unprotected):
-    service = named("logs", mounts=[Mount(type="bind", source="/var/log", target="/logs", read_only=read_only)])
+    service = named("logs", mounts=[Mount(type="bind", source="/srv/logs", target="/logs", read_only=read_only)])
     service = replace(service, spec=replace(service.spec, mode=ServiceMode(global_=GlobalService())))
     assert report(view_of(FRESH, service)).unprotected == unprotected
 
@@ -481,7 +481,7 @@ def test_a_hint_for_a_second_directory_keeps_the_first():
     mounts = [Mount(type="bind", source=f"/srv{path}", target=path) for path in ("/d", "/e")]
     service = named("files", {"shoal.backup": "@hourly", "shoal.backup.binds": "/d"}, mounts, "a")
     (_, hint), _ = protection.find_warnings(report(view_of(FRESH, service)))
-    assert hint.startswith("set the label shoal.backup.binds=/d,/e ")
+    assert hint.startswith("set the label shoal.backup.binds=/d,/e.")
 
 
 def test_a_forgotten_swarm_keeps_its_last_snapshot_of_all_that_was_not_restored_and_backed_up():

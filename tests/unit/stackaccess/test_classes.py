@@ -236,7 +236,7 @@ async def test_each_scope_violation_of_a_non_service_object_is_refused_on_every_
 async def test_every_field_of_a_revision_and_a_data_plan_has_a_class(tmp_path):
     free = {"Token", "Commit", "RollbackTo", "IsRestore", "AllowEmpty", "AllowEmptyVolumes", "ExternalVolumes"}
     free |= {"AllowClosedPorts", "IgnoreMajority", "Worked", "Statuses", "HttpPorts"}
-    free |= {"HomePaths"}  # they only leave a path unrecorded
+    free |= {"HomePaths", "TrackedFiles"}  # like the label shoal.disposable, they only take a path out of backups
     free |= {"Stopped"}  # only compared with the stack's own services, and not stored
     free |= {"Verdict"}  # the leader restores only specs that it has read from the store
     free |= {"Origin", "Builds", "Uses"}  # the leader marks the uses as the certificate's: test_values.py

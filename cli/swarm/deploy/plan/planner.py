@@ -39,6 +39,7 @@ from cli.swarm.deploy.plan.withdrawals import BACKED_UP, DISPOSED, Withdrawal
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, specs_outside
 from cli.swarm.deploy.translate import images
+from cli.swarm.deploy.translate.projectpaths import is_tracked_text
 
 
 class Planner:
@@ -156,7 +157,8 @@ class Planner:
 
     def _find_disposed(self, present: Mapping[str, ServiceSpec], changes: Plan) -> list[Withdrawal]:
         paths = {path for service in changes.stack.services for path in service.project_paths}
-        disposed = withdrawals.find_disposed(present, changes.changed_specs(), paths)
+        ignored = {path for path in paths if contains_home(path) or is_tracked_text(path)}
+        disposed = withdrawals.find_disposed(present, changes.changed_specs(), ignored)
         # A site without a repository has no backups to lose.
         return disposed if disposed and self._client.get("/swarm/site", SiteReport).snapshot else []
 
@@ -185,6 +187,7 @@ class Planner:
                     spec=service.spec,
                     project_paths=service.project_paths,
                     home_paths=list(filter(contains_home, service.project_paths)),
+                    tracked_files=list(filter(is_tracked_text, service.project_paths)),
                     external_volumes=service.external_volumes,
                 )
                 for service in stack.services

@@ -9,10 +9,13 @@ from typing import Final
 import msgspec
 
 from api.rules.labels import disposable, httplabels
+from api.rules.labels.backuplabels import can_copy_mount, covers_mount
 from api.rules.rollout.addresses import Address, name_port
+from api.rules.volumes.datamounts import is_data
 from api.types.labels import BACKUP
+from api.types.mountsharing import place_of
 from api.types.swarm import ServiceSpec
-from cli.swarm.deploy.model import written_sources_by_path
+from cli.swarm.deploy.model import mounts_of, written_sources_by_path
 
 SERVED: Final = "served"
 BACKED_UP: Final = "backed up by its label"
@@ -70,24 +73,24 @@ def find(
 
 
 def find_disposed(
-    present: Mapping[str, ServiceSpec], changed: Iterable[ServiceSpec], project_paths: Collection[str]
+    present: Mapping[str, ServiceSpec], changed: Iterable[ServiceSpec], ignored_paths: Collection[str]
 ) -> list[Withdrawal]:
-    """The data whose default backups a new `shoal.disposable` ends."""
+    """The data whose backups a new `shoal.disposable` ends."""
     found = []
     for spec in changed:
         before = present.get(spec.name)
-        if before is None or BACKUP in before.labels or BACKUP in spec.labels:
-            continue
-        if before.mode.on_each_node or before.mode.is_job:
+        if before is None:
             continue
         covered = {
-            source
-            for path, source in written_sources_by_path(before).items()
-            if not disposable.covers_path(before.labels, path) and (source[:1] != "/" or source in project_paths)
+            place_of(mount)
+            for mount in mounts_of(before)
+            if is_data(mount, ignored_paths) and can_copy_mount(before, mount)
+            if not disposable.covers_path(before.labels, mount.target)
         }
-        for path, source in written_sources_by_path(spec).items():
-            if source in covered and disposable.covers_path(spec.labels, path):
-                found.append(Withdrawal(subject=f"{path} of {spec.name}", service=spec.name, what=DISPOSED))
+        for mount in mounts_of(spec):
+            is_disposed = disposable.covers_path(spec.labels, mount.target) and not covers_mount(spec.labels, mount)
+            if is_disposed and place_of(mount) in covered:
+                found.append(Withdrawal(subject=f"{mount.target} of {spec.name}", service=spec.name, what=DISPOSED))
     return found
 
 

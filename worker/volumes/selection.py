@@ -1,0 +1,92 @@
+"""What a node takes into a backup, of the volumes and paths that no label names.
+
+A spec does not show that a path is a socket, or that an external volume is on other storage. That must not cost the
+service the backup of its other data.
+"""
+
+import os
+import pwd
+import socket
+import stat
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from api.rules.volumes.datamounts import is_data, is_host_path
+from api.types.swarm import Driver, Mount, VolumeOptions
+from api.types.volumeorders import BackupOrder
+from worker.engine.files import pathcalls
+from worker.engine.volumes.model import VolumeRecord
+from worker.engine.volumes.pruning import is_plain_directory
+from worker.engine.volumes.store import VolumeStore
+from worker.volumes import filesystems
+
+_FIRST_LOGIN_UID: Final = 1000
+"""The home directory of a system user is often a program's data, as `/var/lib/postgresql` is."""
+_NO_DATA: Final = ""
+
+
+class Selection(NamedTuple):
+    order: BackupOrder
+    """Without what is left out."""
+    left_out: dict[str, str]
+    """By name, why data cannot be copied. It is empty for what is no data."""
+
+
+async def select(order: BackupOrder, store: VolumeStore) -> Selection:
+    reasons: dict[str, str | None] = {}
+    for name in order.optional:
+        if (path := order.binds.get(name)) is not None:
+            reasons[name] = _NO_DATA if await pathcalls.run(path, partial(_is_special_file, Path(path))) else None
+        elif (record := store.find(name)) is not None:
+            reasons[name] = _check_volume(record)
+    for name, path in order.paths.items():
+        reasons[name] = await pathcalls.run(path, partial(_check_path, path, store.root, order.repository.location))
+    left_out = {name: reason for name, reason in reasons.items() if reason is not None}
+    selected = replace(
+        order,
+        volumes=[name for name in order.volumes if name not in left_out],
+        binds={name: path for name, path in order.binds.items() if name not in left_out},
+        paths={name: path for name, path in order.paths.items() if name not in left_out},
+    )
+    return Selection(selected, left_out)
+
+
+def _check_volume(record: VolumeRecord) -> str | None:
+    """None if it can be copied."""
+    if is_plain_directory(record):
+        return None
+    options = VolumeOptions(driver_config=Driver(name=record.driver, options=dict(record.options)))
+    if not is_data(Mount(type="volume", source=record.name, volume_options=options)):
+        return _NO_DATA
+    return f"volume {record.name} has driver options that the Compose file does not declare"
+
+
+def _check_path(path: str, volumes: Path, repository: str) -> str | None:
+    """None if it can be copied. Blocks."""
+    real = Path(os.path.realpath(path))
+    if not real.exists():
+        return f"{path} does not exist on node {socket.gethostname()}"
+    if _is_special_file(real) or is_host_path(str(real)) or _is_home(real) or filesystems.is_shared(real):
+        return _NO_DATA
+    own = {"Shoal's data root": volumes.resolve().parent}
+    if repository.startswith("/"):
+        own["the repository"] = Path(os.path.realpath(repository))
+    for what, directory in own.items():
+        if real.is_relative_to(directory):
+            return _NO_DATA
+        if directory.is_relative_to(real):
+            return f"{path} contains {what}"
+    return None
+
+
+def _is_special_file(path: Path) -> bool:
+    return path.exists() and stat.S_IFMT(path.stat().st_mode) not in (stat.S_IFDIR, stat.S_IFREG)
+
+
+def _is_home(path: Path) -> bool:
+    """It has the user's keys, and every node with data can read the repository."""
+    users = (user for user in pwd.getpwall() if user.pw_uid == 0 or user.pw_uid >= _FIRST_LOGIN_UID)
+    return any(os.path.realpath(user.pw_dir) == str(path) for user in users)
