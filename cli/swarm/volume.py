@@ -203,7 +203,7 @@ def _run_failover(client: Client, args: argparse.Namespace) -> str:
     loss = text.describe_loss(started, time.time_ns())
     if args.detach:
         return consent.conclude(f"{args.service} starts on {started.target}. {loss}", started.way_back)
-    output.print_line(loss)
+    output.print_message(loss)
     with _reporting_interruption(started, args.service, f"the standby copy on {started.target}"):
         _follow_transfer(client, started)
         if failure := start_failure(client, args.service, started):
@@ -389,7 +389,7 @@ def _restore_volumes(client: Client, args: argparse.Namespace) -> str:
     if not args.replace:
         if not restored.service:
             return line
-        output.print_line(line)
+        output.print_message(line)
         output.note(f"To look at the files, run: {copies.format_command(restored.service, restored.volumes)}")
         return ""
     kept = text.any_data_is_kept()

@@ -219,7 +219,7 @@ def _explain_wait(view: View, use: Use) -> tuple[str, str]:
     if status is not None and name in status.left_out:
         return (NO_BACKUP, status.lacking[name]) if name in status.lacking else (NO_DATA, _NO_DATA)
     if status is not None and status.error:
-        return SCHEDULED, "the last attempt has failed; shoal status shows why"
+        return SCHEDULED, "the last attempt has failed; shoal status --all shows why"
     if BACKUP in service.spec.labels:
         return SCHEDULED, f"shoal volume backup {service.spec.name} makes it now"
     return SCHEDULED, "it is made at 03:00 UTC; shoal site backup makes it now"

@@ -188,7 +188,7 @@ def _take_over_site(operation: ops.TakeOverSite, batch: Batch) -> None:
     if backup is None or not backup.replaced_by:
         restore = _restore_of(batch.view)
         if not restore.imported:
-            raise Conflict("the restore was interrupted: run shoal site restore again")
+            raise Conflict("the restore was interrupted: repeat your shoal site restore command")
         if not restore.rehearsal:
             return
         batch.put(replace(restore, rehearsal=False))

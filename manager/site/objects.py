@@ -34,7 +34,7 @@ from manager.updates import revisions
 
 def check_empty(old: View, new: View) -> None:
     """Raises Conflict unless the new swarm can take the old one's objects without losing any of its own."""
-    advice = "Restore into a new swarm: shoal node add --new-swarm creates one"
+    advice = "Restore into a new swarm: shoal node add --new-swarm USER@HOST creates one"
     if new.all(Service) or new.site_backup() is not None:
         raise Conflict(f"this swarm already has services or a site backup. {advice}")
     for network in old.all(SwarmNetwork):

@@ -114,7 +114,7 @@ async def _require_free(order: RestoreOrder) -> None:
         raise Conflict(
             f"{order.directory} on node {socket.gethostname()} has files, which a restore never replaces, and they "
             f"are not those of snapshot {order.snapshot}. Move the directory aside, and repeat the restore. If they "
-            "are newer data, first scale its services to 0 with shoal scale. After the restore, put your directory "
+            "are newer data, first stop its services with shoal scale SERVICE=0. After the restore, put your directory "
             "in the place of the restored one, and scale them up"
         )
 

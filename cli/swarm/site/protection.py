@@ -22,7 +22,7 @@ def find_warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
     if report.waiting:
         yield f"the backup of the site waits: {report.waiting}", "see restic list locks"
     if report.held:
-        yield f"the restore of {', '.join(report.held)} is not complete", "run shoal site restore again"
+        yield f"the restore of {', '.join(report.held)} is not complete", "repeat your shoal site restore command"
     if report.rehearsal or report.replaced_by or report.is_declined:
         return
     if report.services and not report.repository:
