@@ -13,6 +13,7 @@ from api.types.lease import is_exclusive
 from api.types.mountsharing import has_writable_data, repository_of
 from api.types.swarm import HOST_NETWORK, Mount, PortConfig, ServiceSpec, UpdateConfig
 from api.types.swarm_views import NodeView
+from api.types.volumelocations import SHARE_LABEL
 from base.text import parse_release_series, parse_whole_number
 from cli.swarm.deploy.model import DATABASE_IMAGES, IMAGE, StackService, mounts_of
 from cli.swarm.deploy.nodes import possible_nodes
@@ -151,7 +152,8 @@ def _advice_for_one_task(spec: ServiceSpec) -> str:
     if has_writable_data(mounts_of(spec)):
         if repository_of(spec.task_template) in DATABASE_IMAGES:
             return "A database allows no second task on its data"
-        return f"If two tasks may write to its data at once, as with uploads but never with a database, {START_FIRST}"
+        setting = START_FIRST + ("" if spec.labels.get(SHARE_LABEL) == "true" else f" and the label {SHARE_LABEL}=true")
+        return f"If two tasks may write to its data at once, as with uploads but never with a database, {setting}"
     return f"If two of its tasks may run at once, {START_FIRST}"
 
 

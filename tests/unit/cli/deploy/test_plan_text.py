@@ -87,8 +87,8 @@ def updated_with(replicas=1, **config):
 @pytest.mark.parametrize(
     ("keys", "subject", "advice"),
     [
-        (UPLOADS | {"ports": [PORT]}, "port 8080 is", "with a database, set deploy.update_config.order: start-first"),
-        (UPLOADS | ROUTE | {"ports": [PORT]}, f"{WAITS}, and port 8080 is", "order: start-first"),
+        (UPLOADS | {"ports": [PORT]}, "port 8080 is", "start-first and the label shoal.share-volumes=true"),
+        (UPLOADS | ROUTE | {"ports": [PORT]}, f"{WAITS}, and port 8080 is", "shoal.share-volumes=true"),
         (UPLOADS | {"image": "postgres:17", "ports": [PORT]}, "port 8080 is", "allows no second task on its data"),
         ({"ports": [PORT]} | updated_with(order="stop-first"), "port 8080 is", "order: start-first"),
         ({"ports": [PORT]} | updated_with(3, order="stop-first", parallelism=0), "port 8080 is", "parallelism: 1"),
