@@ -80,6 +80,11 @@ SECTIONS: dict[str, list[Limit]] = {
             seconds,
         ),
         Limit(
+            "the same for the probe of a `stop-first` task, while requests wait",
+            "worker.exec.responses.ALONE_S",
+            seconds,
+        ),
+        Limit(
             "how much of another service's `start_period` is added to these times",
             "api.rules.rollout.tolerance.OTHER_START_PERIOD_S",
             seconds,

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from api.rules.rollout import pagestatus
 from api.rules.wording.taskerrors import OLD_VERSION
+from api.types.httpproxy import WAIT_S
 from api.types.objects import TaskStatus
 from api.types.readiness import (
     DATA_QUIET_S,
@@ -28,6 +29,8 @@ STEADY_NS: Final = 5 * NS
 """While two versions of another service share its traffic, one good response may be luck."""
 SILENT_NS: Final = (pagestatus.TRIES - 1) * RESPONSE_S * NS
 """After the first request without a response. gunicorn accepts connections while its workers still load the program."""
+ALONE_S: Final = WAIT_S - 30
+"""The longest tolerance while requests wait. Their wait also includes two stops of up to 10 s, and two starts."""
 WRITING_NS: Final = (DATA_QUIET_S + 5) * NS
 """Data that still counts as changing this long after the first error was written since, and not only at the start."""
 
@@ -79,6 +82,7 @@ def status_while_held(
     has_failed = status.port_check is PortCheck.FAILED
     tolerance_ns = pagestatus.tolerance_s(error.status) * NS
     if check.is_alone and not has_failed:
+        tolerance_ns = min(tolerance_ns, ALONE_S * NS)
         # A silent page may be calling its own URL, which the proxy holds. An excuse may last longer than requests wait.
         has_waited = now_ns >= max(start_period_end_ns, held.since) + tolerance_ns
         is_silent = error.status == NO_RESPONSE and now_ns - held.unavailable_since >= SILENT_NS

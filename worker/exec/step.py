@@ -10,6 +10,7 @@ import enum
 import msgspec
 from msgspec.structs import replace
 
+from api.rules.rollout import pagestatus
 from api.rules.wording.taskerrors import UNHEALTHY_CONTAINER, non_zero_exit
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.mountsharing import has_writable_data
@@ -141,9 +142,10 @@ def is_about_to_start(task: Task, status: TaskStatus, seen: Observation) -> bool
 
 def needs_ports(task: Task, status: TaskStatus, seen: Observation) -> bool:
     """Whether the routed ports must be tried: to let the task run, or for its successor to know which are open."""
-    has_started = seen.phase is Phase.RUNNING and seen.health not in (STARTING, UNHEALTHY)
-    if not has_started or task.desired_state is not TaskState.RUNNING:
+    if seen.phase is not Phase.RUNNING or task.desired_state is not TaskState.RUNNING:
         return False
+    if seen.health in (STARTING, UNHEALTHY):
+        return _is_probed_before_healthy(task, status)
     if status.state is TaskState.RUNNING:
         # A task's only port was open at its start, unless it has run without waiting for it.
         return len(readiness.ports_to_check(task)) > 1 or bool(status.closed_ports)
@@ -170,7 +172,7 @@ def needs_listeners(task: Task, status: TaskStatus, seen: Observation) -> bool:
 
 
 def needs_pages(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> bool:
-    """Whether the task would run now, unless it responds worse than the old version."""
+    """Whether only its health check or a worse response than the old version's can still keep the task from running."""
     if task.response_check is None or status.state is not TaskState.STARTING or not needs_ports(task, status, seen):
         return False
     return _step_until_ports_open(task, status, seen, now_ns) is None
@@ -197,6 +199,12 @@ def watch_s(status: TaskStatus, now_ns: int) -> float:
 
 def _is_deployed_server(task: Task) -> bool:
     return DEPLOYED_BY in task.labels and task.job_iteration is None
+
+
+def _is_probed_before_healthy(task: Task, status: TaskStatus) -> bool:
+    """A default health check needs 90 s to fail, which is longer than requests wait."""
+    is_alone = task.response_check is not None and task.response_check.is_alone
+    return is_alone and status.state is TaskState.STARTING and bool(status.listens)
 
 
 def _may_open_more(task: Task, status: TaskStatus) -> bool:
@@ -304,12 +312,29 @@ def _step_when_not_healthy_yet(task: Task, status: TaskStatus, seen: Observation
         return _step_when_unhealthy(status, seen, now_ns) if is_unhealthy else Step(action=Action.WAIT)
     if is_unhealthy and slowstart.has_failed(task, status, seen.failed_checks):
         return _step_when_unhealthy(status, seen, now_ns)
+    is_probed = _is_probed_before_healthy(task, status)
+    if is_probed and (refusing := _step_when_probe_fails(task, status, seen, now_ns)) is not None:
+        return refusing
     listens = bool(seen.listens)
     waiting = slowstart.update_status(status, seen.failed_checks, now_ns, listens=listens, is_unhealthy=is_unhealthy)
     if waiting != status:
         return Step(status=replace(waiting, container_id=seen.container_id))
     # The health of an unhealthy container does not change with the further checks that fail.
-    return Step(action=Action.WATCH if is_unhealthy or not status.listens else Action.WAIT)
+    return Step(action=Action.WATCH if is_unhealthy or is_probed or not status.listens else Action.WAIT)
+
+
+def _step_when_probe_fails(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step | None:
+    """For a task that is not healthy yet. The probe can fail it, but never lets it run. A program that says that it is
+    not ready has the time that its health check allows."""
+    if now_ns < seen.start_period_end_ns:  # also that of its image
+        return None
+    if readiness.find_awaited(task, seen.closed) is not None:
+        return _step_when_port_closed(task, status, seen, now_ns) or Step(action=Action.WATCH)
+    if seen.page_error is not None and pagestatus.is_from_program(seen.page_error.status):
+        return _step_until_responding(task, status, seen, now_ns) or Step(action=Action.WATCH)
+    if status.port_check is PortCheck.CLOSED:
+        return Step(status=replace(status, err="", port_check=PortCheck.NONE, held=None))
+    return None
 
 
 def _step_when_running(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:

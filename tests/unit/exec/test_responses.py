@@ -11,11 +11,13 @@ from api.types.readiness import (
     DATA_QUIET_S,
     NO_RESPONSE,
     NO_SERVER_ERROR,
+    ClosedPort,
     ComparedPage,
     Listener,
     PageRequest,
     PortCheck,
     ResponseCheck,
+    StartChecks,
 )
 from api.types.stacks import StackRevision
 from api.types.swarm import NetworkSpec
@@ -27,7 +29,7 @@ from tests.unit.manager.test_site import view_of
 from worker.exec.pagecomparison import PageComparison
 from worker.exec.portcomparison import PortComparison
 from worker.exec.responses import PageError, is_error, status_while_held
-from worker.exec.step import Observation, Phase, next_step
+from worker.exec.step import HEALTHY, STARTING, Observation, Phase, needs_pages, needs_ports, next_step
 
 ROUTE = {"host": "shop.test", "port": "80"}
 INGRESS = SwarmNetwork(id="ingress", spec=NetworkSpec(name="ingress", ingress=True))
@@ -171,6 +173,8 @@ def play(status_at, *, awaits_until=0, start_period=0, check=CHECK):
         ),
         (lambda second: 500, {"check": ALONE}, ("fails", 21)),
         (lambda second: 503 if second < 41 else 200, {"check": ALONE}, ("runs", 41)),
+        pytest.param(lambda second: 503, {"check": ALONE}, ("fails", 46), id="both stops fit into the hold"),
+        (lambda second: 503 if second < 70 else 200, {"check": ALONE, "start_period": 30}, ("runs", 70)),
         (lambda second: 500, {"check": ALONE, "start_period": 30}, ("fails", 50)),
         pytest.param(lambda second: NO_RESPONSE, {"check": ALONE}, ("runs", 11), id="it may call its own URL"),
         pytest.param(lambda second: NO_RESPONSE if second < 9 else 500, {"check": ALONE}, ("fails", 29), id="loading"),
@@ -196,6 +200,52 @@ def test_a_task_that_stops_first_fails_once_its_data_is_quiet_and_runs_if_it_kee
         if status.port_check is PortCheck.FAILED or status.state is TaskState.RUNNING:
             break
     assert (status.port_check or status.state, second) == expected
+
+
+def play_before_healthy(status_at, *, check=ALONE, healthy_at=300, start_period=0, writes_until=0):
+    """As `play`, for a task with a health check. The status None stands for a program on another port."""
+    task = Task(
+        id="t1",
+        labels=labels_of(ROUTE),
+        response_check=check,
+        start_checks=StartChecks.ONCE_LISTENING,
+        requires_ports=True,
+        stop_first=True,
+        replaces_running=True,
+    )
+    status = TaskStatus(state=TaskState.STARTING)
+    for second in range(1, 200):
+        code, health = status_at(second), HEALTHY if second >= healthy_at else STARTING
+        seen = Observation(Phase.RUNNING, "c1", health=health, listens=True, start_period_end_ns=start_period * NS)
+        if needs_ports(task, status, seen) and code is None:
+            seen = replace(seen, closed=(ClosedPort(80, [Listener(protocol="tcp", address="0.0.0.0", port=81)]),))
+        if needs_pages(task, status, seen, second * NS) and code != 200:
+            seen = replace(seen, page_error=PageError("https://shop.test", code, 200))
+        seen = replace(seen, changes_data=20 < second < writes_until)
+        status = next_step(task, status, seen, second * NS).status or status
+        if status.port_check is PortCheck.FAILED or status.state is TaskState.RUNNING:
+            return "fails" if status.port_check else "runs", second
+    return None
+
+
+@pytest.mark.parametrize(
+    ("status_at", "options", "expected"),
+    [
+        (lambda second: 500, {}, ("fails", 22)),
+        pytest.param(lambda second: None, {}, ("fails", 32), id="a wrong port"),
+        (lambda second: 500, {"start_period": 50}, ("fails", 70)),
+        (lambda second: None, {"start_period": 50}, ("fails", 80)),
+        pytest.param(lambda second: 500, {"writes_until": 150}, ("fails", 150), id="a migration"),
+        pytest.param(lambda second: 200, {"healthy_at": 80}, ("runs", 80), id="only the health check lets it run"),
+        (lambda second: 500 if second < 15 else 200, {"healthy_at": 80}, ("runs", 80)),
+        (lambda second: None if second < 25 else 200, {"healthy_at": 80}, ("runs", 80)),
+        pytest.param(lambda second: 503 if second < 80 else 200, {"healthy_at": 80}, ("runs", 80), id="not ready"),
+        (lambda second: NO_RESPONSE if second < 80 else 200, {"healthy_at": 80}, ("runs", 80)),
+        pytest.param(lambda second: 500, {"check": CHECK}, None, id="the old task serves"),
+    ],
+)
+def test_while_requests_wait_the_probe_does_not_wait_for_a_health_check(status_at, options, expected):
+    assert play_before_healthy(status_at, **options) == expected
 
 
 @pytest.mark.parametrize(
