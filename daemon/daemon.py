@@ -156,7 +156,7 @@ class Daemon:
         tasks = task_engine(
             self._engine, self._images.source, self._tunnel_api.reach, options=config.allow_service_options
         )
-        data_changes = SwarmDataChanges(tasks.is_changing_data)
+        data_changes = SwarmDataChanges(tasks.is_changing_data, self._engine.containers.inspect)
         self._takeover_program = TakeoverProgram(config.exec_root, lambda: self._app)
         host_checks = HostChecks(config.data_root, self._engine, tasks.refused_logins)
         self._swarm = Swarm(
@@ -237,6 +237,7 @@ class Daemon:
                 partial(responses.probe_ports, self._swarm),
                 data_changes.list_changing_tasks,
                 lambda project: composecontainers.find_nodes(self._engine, swarm_wide.require_nodes(), project),
+                data_changes.is_data_untouched,
             ),
             *wireguard.routes(self._swarm),
             *httpproxy.routes(self._swarm, access_logs),

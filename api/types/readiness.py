@@ -11,6 +11,8 @@ LISTENERS_SERVICE: Final = "listeners"
 """On the peer channel. The node sends its `NodeListeners`."""
 DATA_CHANGES_SERVICE: Final = "data-changes"
 """On the peer channel. A manager sends `TaskIds`, and the node returns those of the tasks that change their data."""
+UNTOUCHED_DATA_SERVICE: Final = "untouched-data"
+"""On the peer channel. A manager sends `ContainerIds`, and the node returns those whose data is as at their start."""
 RESPONSE_S: Final = 5.0
 """How long a deployment waits for the response of a page."""
 NO_RESPONSE: Final = 0
@@ -115,6 +117,10 @@ class HeldTimes(Record, frozen=True, kw_only=True):
 
 
 class TaskIds(Record, frozen=True, kw_only=True):
+    ids: list[str] = []
+
+
+class ContainerIds(Record, frozen=True, kw_only=True):
     ids: list[str] = []
 
 

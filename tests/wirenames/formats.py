@@ -105,6 +105,7 @@ FILES_AND_MESSAGES = {
     "node state": state.NodeState,
     "peer address": peers.PeerAddress,
     "peer data changes": readiness.TaskIds,
+    "peer untouched data": readiness.ContainerIds,
     "peer failure": peers.PeerFailure,
     "peer firewall": firewall.FirewallRequest,
     "peer revocations": access.Revocations,

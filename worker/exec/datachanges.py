@@ -1,13 +1,15 @@
 """Whether a container that has never been healthy is still changing its data, as during a migration.
 
 A stop would leave that data half written for the earlier version. The data is read only when a failure would count.
+`is_untouched` asks for more: that the earlier version would find its data exactly as it has left it.
 """
 
 import logging
 import os
 import re
+import stat
 import time
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Final
@@ -28,6 +30,8 @@ SEARCH_S: Final = 10.0
 """A volume can have millions of files, and a failed version must not wait for all of them to be read."""
 _CLOCK_ERROR_NS: Final = 60 * NS
 """The times on a network file system are from its server's clock."""
+_TICK_NS: Final = NS // 100
+"""The times of files are from a coarse clock, which is up to so much behind."""
 _NOT_DATA: Final = re.compile(
     # The names of only digits are the write-ahead logs of LevelDB, RocksDB and Kafka.
     r"(?!\d+\.log$)(.*[._-])?(log|pid|lock|lck|sock)([._-][\d._-]*(gz|old|txt)?)?|nohup\.out",
@@ -62,6 +66,47 @@ class DataChanges:
         if changed_ns:
             self._changing_until[container.id] = changed_ns + quiet_ns
         return bool(changed_ns)
+
+
+async def is_untouched(container: ContainerInspect) -> bool:
+    """Whether a complete search finds no change since the container's start. Here any file and directory counts."""
+    is_any_hidden = any(mount.type == "volume" and mount.rw and not mount.source for mount in container.mounts)
+    if not container.state.running or is_any_hidden:
+        return False
+    paths, since_ns = _list_data_paths(container), parse_time(container.state.started_at) - _TICK_NS
+    try:
+        return await pathcalls.run_long(paths, partial(are_unchanged, paths, since_ns))
+    except (OSError, ShoalError) as error:
+        log.warning("data not searched for changes container=%s error=%s", container.id, error)
+        return False
+
+
+def are_unchanged(paths: Sequence[str], since_ns: int) -> bool:
+    """Returns False also if the search takes too long. Blocking."""
+    deadline = time.monotonic() + SEARCH_S
+    for path in paths:
+        with closing(_read_attributes(path)) as found:
+            for status in found:
+                if status is None or change_time_ns(status) > since_ns or time.monotonic() > deadline:
+                    return False
+    return True
+
+
+def _read_attributes(path: str) -> Generator[os.stat_result | None]:
+    """Of the path and all below it. None stands for an entry that has just vanished."""
+    yield (status := os.stat(path))
+    if not stat.S_ISDIR(status.st_mode):
+        return
+    top = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        with closing(walk.walk(top)) as directories:
+            for directory in directories:
+                for entry in directory.entries():
+                    if entry.is_directory:
+                        directory.descend(entry)
+                    yield directory.stat(entry.name)
+    finally:
+        os.close(top)
 
 
 def _quiet_ns(container: ContainerInspect) -> int:

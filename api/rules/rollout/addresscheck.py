@@ -7,7 +7,7 @@ from api.rules.rollout import oldtasks, pagestatus
 from api.rules.rollout.addresses import Address, Certificate
 from api.rules.rollout.decision import Decision
 from api.rules.rollout.reasons import Code, Reason
-from api.rules.rollout.returning import choose_returning
+from api.rules.rollout.returning import choose_returning, why_staying
 from api.rules.rollout.state import Complete, Fail, LiveButBroken, Question, Stage, Step, Succeed, Wait
 from api.rules.rollout.tolerance import check_overdue, find_start, is_unexplained_500, may_be_starting, watch_writers
 from api.types.readiness import RESPONSE_S
@@ -149,7 +149,10 @@ def find_broken_addresses(decision: Decision) -> Fail | None:
     broken = [address for address in decision.state.broken if decision.is_compared(address)]
     returning = choose_returning(decision.terms, decision.state.restorable, list_owners(decision, broken))
     overdue = next((address for address in broken if check_overdue(decision, address, returning)), None)
-    if overdue is None or (decision.state.stage is Stage.RECHECK and not returning):
+    if overdue is None:
+        return None
+    returning = returning or _find_untouched_cause(decision)
+    if decision.state.stage is Stage.RECHECK and not returning:
         return None
     seconds = f"{decision.now - find_start(decision, overdue):.0f}"
     reasons = [
@@ -169,6 +172,18 @@ def find_broken_addresses(decision: Decision) -> Fail | None:
     if decision.state.stage is Stage.RECHECK and returning.issubset(spared):
         return None
     return decision.fail(reasons, returning, spared=spared, broken=broken)
+
+
+def _find_untouched_cause(decision: Decision) -> set[str]:
+    """Returns the deployment's only change, if it stays just because it may have upgraded its files, and has not.
+    Untouched data alone is not enough: Redis writes its new format when it stops, and may not be at fault."""
+    changed = {name for name, facts in decision.facts.items() if facts.is_changed} | decision.terms.removed
+    if len(changed) != 1 or not changed <= decision.state.restorable & decision.facts.keys():
+        return set()
+    (name,) = changed
+    facts = decision.facts[name]
+    is_in_doubt = facts.is_server and not facts.is_new and why_staying(facts) is Code.UPGRADED_FILES
+    return changed if is_in_doubt and decision.is_data_untouched(name) else set()
 
 
 def list_owners(decision: Decision, broken: Sequence[Address]) -> set[str]:

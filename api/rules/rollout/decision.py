@@ -116,5 +116,9 @@ class Decision:
             return False
         return self.ask(Question.CHANGES_DATA, name)
 
+    def is_data_untouched(self, name: str) -> bool:
+        """Whether the earlier version would find its data as it has left it."""
+        return not self.facts[name].is_inherited and self.ask(Question.UNTOUCHED_DATA, name)
+
     def counts_crashes(self) -> bool:
         return any(self.facts[name].counts_crashes for name in self.state.services)

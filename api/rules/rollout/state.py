@@ -22,6 +22,8 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     is_new: bool = False
     is_changed: bool = False
     """By this deployment, or by an earlier one whose verdict it takes over."""
+    is_inherited: bool = False
+    """Such an earlier deployment has changed it, so its present tasks may not be the first new ones on its data."""
     is_replaced: bool = False
     """It gets other tasks."""
     is_suspect: bool = False
@@ -196,6 +198,7 @@ class Question(enum.Enum):
 
     LISTENS = enum.auto()
     CHANGES_DATA = enum.auto()
+    UNTOUCHED_DATA = enum.auto()
 
 
 class Observations(msgspec.Struct, frozen=True, kw_only=True):

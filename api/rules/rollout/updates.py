@@ -102,7 +102,7 @@ def _find_remaining_watch_s(decision: Decision, name: str) -> float:
 
 def _fail_at_time_limit(decision: Decision) -> Fail:
     """The managers cannot tell a program that never opens its port from a slow one, so its update would wait for
-    ever. It returns, unless it may be working on its data."""
+    ever. It returns, unless its data has changed, even long ago: a migration may be at work in a database."""
     closed = []
     for name in decision.list_in_phase(Phase.WORKING):
         starting, facts = decision.seen.services[name].progress.starting, decision.facts[name]
@@ -111,7 +111,8 @@ def _fail_at_time_limit(decision: Decision) -> Fail:
             closed.append(name)
     late = [name for name, service in decision.state.services.items() if not service.is_finished]
     reasons = [_explain_service(decision, name) for name in (*decision.list_in_phase(Phase.FAILED), *late)]
-    return decision.fail(reasons, closed, spared=decision.list_migrating(), is_late=True)
+    spared = [name for name in decision.list_migrating() if name not in closed or not decision.is_data_untouched(name)]
+    return decision.fail(reasons, closed, spared=spared, is_late=True)
 
 
 def _explain_service(decision: Decision, name: str) -> Reason:

@@ -137,6 +137,7 @@ ADMINS: Final = frozenset(
         "POST /services/{id}/progress",
         "POST /services/{id}/port-responses",
         "POST /services/{id}/responses",
+        "POST /services/{id}/untouched-data",
         "POST /session",
         "GET /swarm/volumes/locations",
         "POST /swarm/missing-images",

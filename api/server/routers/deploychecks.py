@@ -18,6 +18,7 @@ def routes(
     port_responses: Callable[[Service, PortRequest], Awaitable[list[PortResponse]]],
     changing_tasks: Callable[[Service], Awaitable[list[str]]],
     compose_containers: Callable[[str], Awaitable[ComposeContainers]],
+    is_data_untouched: Callable[[Service], Awaitable[bool]],
 ) -> list[Route]:
     """The routes of this area."""
 
@@ -39,6 +40,9 @@ def routes(
     async def find_data_changes(request: web.Request) -> web.StreamResponse:
         return reply(request, await changing_tasks(await backend.control().get_service(request.match_info["id"])))
 
+    async def check_untouched_data(request: web.Request) -> web.StreamResponse:
+        return reply(request, await is_data_untouched(await backend.control().get_service(request.match_info["id"])))
+
     async def find_compose_containers(request: web.Request) -> web.StreamResponse:
         backend.control()
         return reply(request, await compose_containers(request.match_info["name"]))
@@ -50,4 +54,5 @@ def routes(
         Route("POST", "/services/{id}/closed-ports", try_ports),
         Route("POST", "/services/{id}/port-responses", request_ports),
         Route("POST", "/services/{id}/data-changes", find_data_changes),
+        Route("POST", "/services/{id}/untouched-data", check_untouched_data),
     ]

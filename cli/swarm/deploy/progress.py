@@ -3,7 +3,7 @@
 from functools import partial
 
 from api.client.client import Client
-from api.errors import NotFound
+from api.errors import NotFound, ShoalError
 from api.rules.wording.taskerrors import describe_error
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport
@@ -40,6 +40,14 @@ def is_changing_data(client: Client, service: str) -> bool:
     try:
         return bool(call_with_retries(lambda: client.post(f"{service_path(service)}/data-changes", list[str], None)))
     except NotFound:  # another command has removed it
+        return False
+
+
+def is_data_untouched(client: Client, service: str) -> bool:
+    """Whether the nodes confirm that nothing in the service's data has changed since its new tasks started."""
+    try:
+        return call_with_retries(lambda: client.post(f"{service_path(service)}/untouched-data", bool, None))
+    except ShoalError:  # also from a manager of release 0.10.0, which lacks the endpoint
         return False
 
 

@@ -317,6 +317,7 @@ RULES: Final[dict[str, Rule]] = {
     "GET /services/{id}/logs": _own_service_logs,
     "POST /services/{id}/closed-ports": _own_service,
     "POST /services/{id}/data-changes": _own_service,
+    "POST /services/{id}/untouched-data": _own_service,
     "POST /services/{id}/progress": _own_service,
     "POST /services/{id}/port-responses": _own_service,
     "POST /services/{id}/responses": _own_service,

@@ -1,7 +1,7 @@
 """What happens to a command while it runs: a lost request or response, a second client, an election, its own death."""
 
 KINDS = ("lose request", "lose response", "kill client", "second client", "lose request and scale", "kill leader")
-READS = ("/plan", "/progress", "/data-changes")
+READS = ("/plan", "/progress", "/data-changes", "/untouched-data")
 """These are sent with POST, but change nothing."""
 DEPLOYING = ("/update", "/update", "/services", "/secrets", "/revisions", "/result")
 

@@ -3,7 +3,7 @@
 NEEDS names a service without which the program exits. STARTS is one of:
 
 - `quickly`
-- `after a migration`: it opens its port after three minutes
+- `after a migration`: it changes its data once, and opens its port after three minutes
 - `after a migration with an open port`: it listens at once, and changes its data for three minutes
 - `never, and logs`: it listens, fails its check, and keeps writing a log and a PID file
 - `after its setup`: it opens its port after 40 s
@@ -64,6 +64,8 @@ async def start(container, host, world):
     if kind in (LISTENS_AND_MIGRATES, ONLY_LOGS):
         duration_s, names = (math.inf, ["server.log", "server.pid"]) if kind == ONLY_LOGS else (MIGRATION_S, ["table"])
         host.kernel.spawn(_write_until_ready(container, world, names))
+    if kind == MIGRATES and container.data_volume:
+        write_data(container, world, "table")
     if kind == RECOVERS:
         if container.data_volume in host.containers.needs_recovery:
             duration_s = RECOVERY_S
@@ -81,9 +83,13 @@ async def _write_until_ready(container, world, names):
     while container.running and not container.is_ready:
         await asyncio.sleep(WRITE_S)
         for name in names:
-            path = container.host.volume_path(container.data_volume) / name
-            path.write_text(str(world.now_s))
-            world.change_times_ns[path.stat().st_ino] = time.time_ns()
+            write_data(container, world, name)
+
+
+def write_data(container, world, name):
+    path = container.host.volume_path(container.data_volume) / name
+    path.write_text(str(world.now_s))
+    world.change_times_ns[path.stat().st_ino] = time.time_ns()
 
 
 async def _check_until_healthy(container):

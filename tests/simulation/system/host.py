@@ -107,7 +107,7 @@ class Host(Computer):
         self.no_room_for_images = False
         self.kernel = Process(self)
         """Runs the programs of containers."""
-        self.daemon = self.engine = self.swarm = self._changing_tasks = None
+        self.daemon = self.engine = self.swarm = self._data_changes = None
         self.network.nodes[address] = self
 
     def volume_path(self, name):
@@ -172,7 +172,7 @@ class Host(Computer):
             services.append((site_backup.run, "site-backup", OnFailure.RESTART))
             site_routes = site.routes(site_backup.api)
         tasks = task_engine(engine, images.source, TunnelApi(engine, None).reach, options=False)
-        for_verdicts, self._changing_tasks = leader.services(self._world, self, tasks)
+        for_verdicts, self._data_changes = leader.services(self._world, self, tasks, engine.containers)
         services += for_verdicts
         self.swarm = Swarm(
             config,
@@ -212,7 +212,7 @@ class Host(Computer):
             *alerts.routes(lambda: cluster.manager().alerts),
             *overview.routes(cluster),
             *plan.routes(cluster, networks, images),
-            *visitors.routes(self._world, self, cluster, self._changing_tasks),
+            *visitors.routes(self._world, self, cluster, self._data_changes),
             *wireguard.routes(cluster),
             *httpproxy.routes(cluster, SimpleNamespace()),
             *node.routes(cluster),

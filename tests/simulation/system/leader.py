@@ -30,17 +30,18 @@ class _Child(Process):
         self._alive = value
 
 
-def services(world, host, tasks):
-    """Returns those of a member, and the function for the route of data changes."""
+def services(world, host, tasks, containers):
+    """Returns those of a member, and what serves the routes of data changes."""
     if not EXISTS:
         return [], None
     from daemon.features.deploychecks.datachanges import SwarmDataChanges
     from daemon.takeover import loader
 
-    changes = SwarmDataChanges(tasks.is_changing_data)
+    finds_untouched = hasattr(SwarmDataChanges, "is_data_untouched")  # release 0.10.0 does not
+    changes = SwarmDataChanges(tasks.is_changing_data, *([containers.inspect] if finds_untouched else []))
     takeovers = partial(loader.run, partial(_run_program, world, host))
     listed = [(takeovers, "takeovers", OnFailure.RESTART), (changes.run, "data-changes", OnFailure.RESTART)]
-    return listed, changes.list_changing_tasks
+    return listed, changes
 
 
 async def _run_program(world, host, order):

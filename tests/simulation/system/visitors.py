@@ -43,7 +43,7 @@ _turns = itertools.count()
 _backend_turns = itertools.count()
 
 
-def routes(world, host, cluster, changing_tasks):
+def routes(world, host, cluster, data_changes):
     """The endpoints of the product, with this module in place of its sockets. Release 0.3.1 has none."""
     try:
         from api.server.routers import deploychecks
@@ -79,8 +79,9 @@ def routes(world, host, cluster, changing_tasks):
         of_service,
         partial(responses.closed_ports, cluster),
         partial(responses.probe_ports, cluster),
-        changing_tasks,
+        data_changes and data_changes.list_changing_tasks,
         no_compose_containers,
+        *([data_changes.is_data_untouched] if hasattr(data_changes, "is_data_untouched") else []),
     )
 
 

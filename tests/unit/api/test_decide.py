@@ -57,6 +57,7 @@ class Program:
     crashes_at: float = inf
     listens_at: float = 0
     writes_until: float = 0
+    is_data_untouched: bool = False
     old_task_exits_at: float = 0
     is_held: bool = False
     """Until it runs or fails."""
@@ -84,7 +85,7 @@ class Program:
     def answer(self, question, now):
         if question is Question.LISTENS:
             return now >= self.listens_at and not self.facts.may_be_worker
-        return now < self.writes_until
+        return self.is_data_untouched if question is Question.UNTOUCHED_DATA else now < self.writes_until
 
 
 @dataclass(frozen=True)
@@ -365,6 +366,37 @@ ROWS = {
         [("Fail", Code.SERVICE_FAILED, Code.LEFT_RUNNING), ("down", Code.CHANGES_DATA)],
         (600, 605),
         503,
+    ),
+    "but one that has changed nothing is": Row(
+        {"web": Program(WITH_DATA, runs_at=inf, listens_at=inf, is_data_untouched=True)},
+        WORKED,
+        [("Fail", Code.SERVICE_FAILED, "web"), WORKS],
+        (600, 605),
+        503,
+        "web",
+    ),
+    "a backend with another image returns if its data is untouched": Row(
+        {"web": Program(Service()), "app": Program(DATABASE, is_data_untouched=True)},
+        WORKED,
+        [("Fail", BROKEN, "app"), WORKS],
+        (20, 23),
+        500,
+        "app",
+    ),
+    "but not beside another change, which may be the cause": Row(
+        {"web": Program(), "redis": Program(DATABASE, is_data_untouched=True)},
+        WORKED,
+        [("Fail", BROKEN, "web"), ("down", Code.UPGRADED_FILES)],
+        (40, 45),
+        500,
+    ),
+    "nor if an earlier deployment may have touched it": Row(
+        {"web": Program(Service()), "app": Program(replace(DATABASE, is_inherited=True), is_data_untouched=True)},
+        WORKED,
+        [("Fail", BROKEN), ("down", Code.UPGRADED_FILES)],
+        (20, 45),
+        500,
+        "app",
     ),
     "a database that has crashed is not stopped during its next start": Row(
         {"web": Program(DATABASE, crashes_at=3, listens_at=300)},

@@ -11,7 +11,8 @@ from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck, StartChecks
 from api.types.swarm import ContainerSpec, Mount, TaskSpec
 from base.clock import NS
-from worker.exec.datachanges import find_change
+from worker.exec import datachanges
+from worker.exec.datachanges import are_unchanged, find_change
 from worker.exec.slowstart import CHANGING_DATA, FailedChecks
 from worker.exec.step import UNHEALTHY, Action, Observation, Phase, needs_data_changes, next_step
 
@@ -58,6 +59,33 @@ def test_a_file_with_an_old_date_counts_and_a_link_or_pipe_does_not(tmp_path):
     assert not find_change([str(volume)], a_minute_ago())
     os.utime(write(volume, "unpacked"), (0, 0))
     assert find_change([str(volume)], a_minute_ago())
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda volume: write(volume, "base/table"),
+        lambda volume: write(volume, "postmaster.pid"),
+        lambda volume: (volume / "base/table").unlink(),
+        lambda volume: (volume / "base").rename(volume / "old"),
+    ],
+    ids=["a write", "a PID file", "a removal", "a renamed directory"],
+)
+def test_any_change_touches_the_data(tmp_path, change):
+    volume = write(tmp_path, "volume/base/table").parent.parent
+    started_ns = write(tmp_path, "clock").stat().st_ctime_ns
+    while write(tmp_path, "clock").stat().st_ctime_ns == started_ns:  # the clock of files is coarse
+        pass
+    (volume / "base/table").read_text()
+    assert are_unchanged([str(volume), str(volume / "base/table")], started_ns)
+    change(volume)
+    assert not are_unchanged([str(volume)], started_ns)
+
+
+def test_an_incomplete_search_does_not_show_that_data_is_untouched(tmp_path, monkeypatch):
+    assert are_unchanged([str(tmp_path)], time.time_ns())
+    monkeypatch.setattr(datachanges, "SEARCH_S", -1)
+    assert not are_unchanged([str(tmp_path)], time.time_ns())
 
 
 @pytest.mark.parametrize("start_checks", [StartChecks.ONCE_LISTENING, StartChecks.ALWAYS])

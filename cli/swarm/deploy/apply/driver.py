@@ -18,7 +18,7 @@ from cli.swarm.deploy.apply.display import Display
 from cli.swarm.deploy.apply.joboutput import JobOutput
 from cli.swarm.deploy.apply.probes import Prober
 from cli.swarm.deploy.apply.rollout import Rollout
-from cli.swarm.deploy.progress import is_changing_data, is_listening
+from cli.swarm.deploy.progress import is_changing_data, is_data_untouched, is_listening
 
 
 class Driver:
@@ -114,6 +114,8 @@ class Driver:
 
     def _answer(self, ask: Ask) -> bool:
         """Without an answer, a service counts as starting, so that no migration is stopped."""
+        if ask.question is Question.UNTOUCHED_DATA:
+            return is_data_untouched(self._client, ask.service)
         is_about_port = ask.question is Question.LISTENS
         try:
             return (is_listening if is_about_port else is_changing_data)(self._client, ask.service)

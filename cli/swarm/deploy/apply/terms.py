@@ -161,6 +161,7 @@ class Scope:
         return Service(
             is_new=name not in plan.current or is_created_earlier,
             is_changed=name in plan.changed or name in self._inherited,
+            is_inherited=name in self._inherited | self._unproven,
             is_replaced=name in plan.replaced or name in self._unproven,
             is_suspect=self._is_suspect(spec),
             is_job=is_migration(spec),

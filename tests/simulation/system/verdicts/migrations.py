@@ -55,6 +55,34 @@ async def a_migration_with_an_open_port_outlasts_a_broken_address(user):
 
 
 @case
+async def a_version_that_never_listens_returns_unless_its_data_has_changed(user):
+    world, web = user.world, replace(WEB_WITH_DATA, starts=behaviors.QUICKLY, has_check=False, check_interval="")
+    web = replace(web, node="w1")
+    await start_with(user, web)
+    silent, options = replace(web, setting=2, starts=behaviors.NEVER), ["--timeout=100"]
+    output = await deploy(user, silent, options=options, status=1)
+    assert "shop_web: rolled back" in output, output
+    assert request(world) == 200
+    output = await deploy(user, replace(silent, starts=behaviors.MIGRATES), options=options, status=1)
+    assert "shop_web: is left running" in output, output
+    await deploy(user, web)
+
+
+@case
+async def a_backend_with_another_image_returns_unless_its_data_has_changed(user):
+    web = replace(WEB, calls="api")
+    api = replace(API, volume="uploads", has_check=False, starts=behaviors.QUICKLY, node="w1")
+    await start_with(user, web, api)
+    broken = replace(api, build=2, setting=2, fails=UNPROBED_500)
+    output = await deploy(user, web, broken, status=1)
+    assert "shop_api: rolled back" in output, output
+    assert request(user.world) == 200
+    output = await deploy(user, web, replace(broken, starts=behaviors.LISTENS_AND_MIGRATES), status=1)
+    assert "may have upgraded the files" in output, output
+    await deploy(user, web, api)
+
+
+@case
 async def the_requests_of_the_verdict_are_no_migration(user):
     world, web = user.world, replace(WEB_WITH_DATA, check_interval="", has_sessions=True)
     await start_with(user, web)

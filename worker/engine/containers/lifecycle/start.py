@@ -88,6 +88,7 @@ class Starter:
                 process = await self._create(container, undo)
                 container.begin_run()
                 await self._attach_waiting_clients(container, process)
+                started_ns = deps.clock.now_ns()  # so that all the program's writes are later
                 await deps.runtime.start(container.id)
                 await deps.store.save(
                     container,
@@ -96,7 +97,7 @@ class Starter:
                     exit_code=0,
                     error="",
                     oom_killed=False,
-                    started_ns=deps.clock.now_ns(),
+                    started_ns=started_ns,
                     finished_ns=container.record.finished_ns,
                     manually_stopped=False,
                     mounts=[mount.as_filled() for mount in container.record.mounts],
