@@ -74,11 +74,6 @@ def _lock_hint(task: Task) -> str:
     return _WAITS_FOR_LOCK if task.replaces_running and not task.stop_first else ""
 
 
-def _silence_hint(task: Task) -> str:
-    """A program that waits gives a 503 or no response."""
-    return _lock_hint(task) if task.status.held is not None and task.status.held.unavailable_since else ""
-
-
 def _unavailable_hint(task: Task) -> str:
     text = "start a down node, or run docker node update --availability active on a drained one (see shoal node ls)"
     # A restore would take all members back to the backup, although the others have the present data.
@@ -271,7 +266,8 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
             "the version has traffic, deploy with --allow-broken-addresses"
         ),
     ),
-    (OLD_VERSION, _silence_hint),
+    (f"gives 503 Service Unavailable, {OLD_VERSION}", _lock_hint),
+    (f"gives no response, {OLD_VERSION}", _lock_hint),
     ("No such image", _image_hint),
     ("no address here for", _make_fixed_hint("add a constraint for nodes with that address or interface")),
     (
