@@ -25,6 +25,7 @@ from manager.volumes.targets import is_ready
 RETRY_NS: Final = 3600 * NS
 ATTEMPTS_MAX: Final = 3
 """For one night, of backups that fail after their local copy has begun. Each attempt loads the node."""
+SMALL_BYTES: Final = 16 << 20
 OVERDUE_NS: Final = 12 * 3600 * NS
 """After the scheduled time. The runs take turns, so the last one may start hours later."""
 
@@ -155,6 +156,13 @@ def is_running(service: Service) -> bool:
     """Whether a default backup of the service is under way."""
     runs = (slot.backup.run_id for slot in service.slots.values() if slot.backup is not None)
     return BACKUP not in service.spec.labels and any(runs)
+
+
+def keeps_others_waiting(service: Service) -> bool:
+    """Default backups run one after another, to spare the nodes. But the next one can make its copy while a small one
+    waits for restic."""
+    runs = (slot.backup for slot in service.slots.values() if slot.backup is not None and slot.backup.run_id)
+    return BACKUP not in service.spec.labels and any(not run.copied_at or run.total_bytes > SMALL_BYTES for run in runs)
 
 
 def count_attempts(status: BackupStatus, report: VolumeReport) -> int:

@@ -319,14 +319,14 @@ def plan(
         if batch.actions:
             break
     written = {action.id for action in batch.actions}
-    is_busy = any(map(defaultbackups.is_running, services))  # default backups run one after another
+    is_busy = any(map(defaultbackups.keeps_others_waiting, services))
     for stored_service in services:
         if stored_service.id in written:
             continue  # the view lacks that change, so the service waits for the next round
         with batch.isolate_errors(stored_service.id) as outcome:
             service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
             service, wake_at = backups.plan_backups(view, service, now, new_id, is_busy=is_busy)
-            is_busy = is_busy or defaultbackups.is_running(service)
+            is_busy = is_busy or defaultbackups.keeps_others_waiting(service)
             wakes.append(wake_at)
             # Until a deployment has ended, `--atomic` may return the service to its earlier data.
             if _is_awaiting_data(service) and defaultbackups.is_being_deployed(view, service, now):

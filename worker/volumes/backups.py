@@ -164,6 +164,8 @@ class Backups:
                 await pathcalls.run(str(path), partial(KnownDirectories(self._cache).remember, path, contents.time))
         await self._known.remember(order.repository.location, repository_id)
         error, keep = "", order.keep
+        if order.is_default and order.repository_id and not order.repository_exists:
+            keep = {}  # the first snapshot displaces none. The next backup applies the retention to any others
         if keep and not contents.files:
             keep = {}
             if not order.is_default:  # many services never write to a volume that their image declares

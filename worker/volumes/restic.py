@@ -26,7 +26,7 @@ from base.text import parse_whole_number
 from worker.engine.files import pathcalls
 from worker.engine.reserve.usage import host_memory
 from worker.engine.runtime import bubblewrap
-from worker.volumes import localrepository, programs, sftp, watchdog
+from worker.volumes import localrepository, programs, quickkeys, sftp, watchdog
 from worker.volumes.sandbox import CODE
 
 log = logging.getLogger(__name__)
@@ -454,6 +454,27 @@ class Restic:
     async def _run_once(self, words: Sequence[str], directory: Path | None) -> tuple[int, bytes, str]:
         if self._read_only and not _is_read_only(words):
             raise Forbidden(f"backup repository {self._location} is read-only here, so restic {words[0]} is not run")
+        key = await self._find_quick_key()
+        code, data, errors = await self._run_program(words, directory, key)
+        if code and key is not None and _WRONG_PASSWORD in errors:  # only the repository's own keys may say that
+            return await self._run_program(words, directory, None)
+        return code, data, errors
+
+    async def _find_quick_key(self) -> quickkeys.QuickKey | None:
+        """None if restic has to use the repository's own keys."""
+        if not self._location.startswith("/"):
+            return None
+        identify = functools.partial(quickkeys.identify, self._location, self._credentials.variables[backups.PASSWORD])
+        if (identity := await pathcalls.run(self._location, identify)) is None:
+            return None
+        if (key := quickkeys.find(identity)) is not None:
+            return key
+        code, master_key, _ = await self._run_program(["cat", "masterkey", "--no-lock", "--quiet"], None, None)
+        return None if code else quickkeys.add(identity, master_key)
+
+    async def _run_program(
+        self, words: Sequence[str], directory: Path | None, key: quickkeys.QuickKey | None
+    ) -> tuple[int, bytes, str]:
         environment = {name: os.environ[name] for name in _PROXIES if name in os.environ}
         environment |= self._credentials.variables
         environment |= {"RESTIC_REPOSITORY": self._location, "RESTIC_CACHE_DIR": str(self._cache), "TZ": "UTC"}
@@ -465,6 +486,11 @@ class Restic:
             options: list[str] = []
             descriptors: list[int] = []
             ssh_errors: list[str] = []
+            if key is not None:
+                keys = stack.enter_context(quickkeys.directory_with(key, self._cache))
+                readable = {**sandbox.readable, os.path.join(self._location, "keys"): keys}
+                sandbox = msgspec.structs.replace(sandbox, readable=readable)
+                environment[backups.PASSWORD] = key.password
             if self._credentials.certificates:
                 options.append(f"--cacert={_CERTIFICATES}")
             if (destination := backups.ssh_destination(self._location)) is not None:

@@ -30,7 +30,7 @@ from manager.labels.volumelabels import backup_policy
 from manager.site import coverage
 from manager.site.report import report, site_problems
 from manager.site.snapshots import SiteSnapshot, choose_snapshot
-from manager.volumes import backups, problems, repositorychecks, requests, siterequests
+from manager.volumes import backups, defaultbackups, problems, repositorychecks, requests, siterequests
 from tests.unit.manager import make
 from tests.unit.manager.test_site import FRESH, SETTINGS, named, view_of
 
@@ -121,6 +121,15 @@ def test_they_run_one_after_another_from_three_o_clock():
     own_volumes = deployed(mounts=[replace(DATA, source="data-{{.Task.Slot}}")])
     both = planned(replace(own_volumes, slots=dict.fromkeys((1, 2), own_volumes.slots[1])))
     assert [slot.backup.run_id for slot in both.slots.values()] == ["run", ""]
+
+
+def test_the_next_one_begins_while_a_small_one_waits_for_restic():
+    def keeps_waiting(**status):
+        return defaultbackups.keeps_others_waiting(deployed(status=replace(WAITING, run_id="run", **status)))
+
+    assert keeps_waiting(total_bytes=4096)
+    assert keeps_waiting(total_bytes=1 << 30, copied_at=NIGHT)
+    assert not keeps_waiting(total_bytes=4096, copied_at=NIGHT)
 
 
 def test_they_wait_for_a_restore_and_for_a_node_that_is_down():
