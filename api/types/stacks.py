@@ -114,6 +114,14 @@ class Origin(Spec, frozen=True, kw_only=True):
     commit has them all. With them, a clone without the history can tell whether a later commit has changed them."""
     empty_variables: list[str] | None = None
     """The variables that may be unset, because they were empty or the user has allowed it. None before 0.10.0."""
+    job_files: dict[str, str] = {}
+    """By awaited job, a digest of the tracked files in its bind mounts."""
+    root_commits: list[str] = []
+    """Of its git repository."""
+    checkout: str = ""
+    """A digest of the client's certificate, or else of its user, host and directory. Not with stored values."""
+    private_fields: dict[str, list[str]] = {}
+    """By service, the names of the variables and secrets that have values from untracked files."""
 
 
 class StackRevision(Record, frozen=True, kw_only=True):

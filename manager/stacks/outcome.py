@@ -78,7 +78,19 @@ def limit_origin(origin: Origin) -> Origin:
         commit_time=min(max(origin.commit_time, 0), COMMIT_TIME_MAX),
         writable_copies=[name for name in origin.writable_copies[:NAMES_MAX] if len(name.encode()) <= NAME_BYTES_MAX],
         committed_files=origin.committed_files if _fits(origin.committed_files) else {},
+        job_files=limit_addresses(origin.job_files),
+        root_commits=limit_names(origin.root_commits),
+        checkout=_truncate_to_bytes(origin.checkout, NAME_BYTES_MAX),
+        private_fields=_limit_private_fields(origin.private_fields),
     )
+
+
+def _limit_private_fields(fields: Mapping[str, list[str]]) -> dict[str, list[str]]:
+    kept: dict[str, list[str]] = {}
+    named = [SetVariable(name=name, service=service) for service, names in fields.items() for name in names]
+    for variable in limit_variables(named):
+        kept.setdefault(variable.service, []).append(variable.name)
+    return kept
 
 
 def _fits(files: Mapping[str, str]) -> bool:

@@ -179,6 +179,15 @@ MUTATIONS = (
         fails_with="== ['/data']",
     ),
     Mutation(
+        name="a-database-follows-its-tag",
+        file="cli/swarm/deploy/translate/tags.py",
+        old="if has_data or repository_of",
+        new="if repository_of",
+        loses="data that a newer image migrates, although nobody has asked for it",
+        test="tests/unit/cli/deploy/test_tags.py::test_the_volume_for_an_images_volume_is_data",
+        fails_with="== {'app:latest'}",
+    ),
+    Mutation(
         name="another-failure-clears-the-damage",
         file="manager/volumes/backups.py",
         old="damaged=status.damaged and bool(error)",

@@ -243,6 +243,10 @@ FIELDS: Final[dict[str, Fields]] = {
     "stacks.Origin": Fields(
         "CommittedFiles Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues CommitTime WritableCopies",
         EmptyVariables=hide_all,
+        JobFiles=hide_entries,
+        RootCommits=hide_entries,
+        Checkout=hide_all,
+        PrivateFields=hide_entries,
     ),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "

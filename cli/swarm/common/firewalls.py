@@ -22,10 +22,10 @@ class _Closed(NamedTuple):
     range_command: str
 
 
-def read(client: Client) -> list[NodeFirewall]:
-    """Of all nodes. If the request fails, one entry stands for them all."""
+def read(client: Client, ports: Sequence[str] = ()) -> list[NodeFirewall]:
+    """Of all nodes. If the request fails, one entry stands for them all. `ports`: not published yet, as `5432/tcp`."""
     try:
-        return client.get("/swarm/firewalls", list[NodeFirewall])
+        return client.get("/swarm/firewalls", list[NodeFirewall], ports=",".join(ports) or None)
     except ShoalError as error:
         return _report_failure("any node", error)
 

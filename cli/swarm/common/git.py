@@ -92,6 +92,13 @@ def is_shallow(directory: Path) -> bool:
     return (_run(directory, "rev-parse", "--is-shallow-repository") or "").strip() == "true"
 
 
+def list_root_commits(directory: Path) -> list[str]:
+    """Returns the commits without parents, which identify a repository. Empty for a shallow clone."""
+    if is_shallow(directory):
+        return []
+    return (_run(directory, "rev-list", "--max-parents=0", "--reverse", "HEAD", "--") or "").split()
+
+
 def is_ancestor(directory: Path, earlier: str, later: str) -> bool:
     """False also if git does not know. Uncommitted changes do not count."""
     earlier_match, later_match = _COMMIT.fullmatch(earlier), _COMMIT.fullmatch(later)

@@ -1,10 +1,23 @@
-"""Keeps warnings few, so that a rare one is seen: merges those with one text, and recognizes repeated ones. Pure."""
+"""The kinds of a plan's warnings. Also keeps them few, so that a rare one is seen: merges those with one text, and
+recognizes repeated ones. Pure."""
 
 import hashlib
 from collections.abc import Iterable
 from typing import Final
 
 SUBJECTS_MAX: Final = 5
+
+
+class Loss(str):
+    """A warning of a loss or a leak. It needs confirmation, except in an automatic rollback (`questions.py`)."""
+
+    __slots__ = ()
+
+
+class Removal(Loss):
+    """A loss that a later commit of the Compose files confirms too."""
+
+    __slots__ = ()
 
 
 def group_notes(notes: Iterable[str]) -> list[str]:

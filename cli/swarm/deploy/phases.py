@@ -18,16 +18,19 @@ from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from api.types.volumeviews import SwarmVolumes
 from cli import output
-from cli.swarm.common import git
+from cli.swarm.common import firewalls, git
 from cli.swarm.common.compose import Project, references_in
 from cli.swarm.deploy import origin, selection
 from cli.swarm.deploy.checks import (
     assets,
+    checkouts,
+    databaseports,
     differences,
     fixedsettings,
     grants,
     hiddenfiles,
     hostnetworks,
+    jobfiles,
     members,
     usedports,
 )
@@ -126,7 +129,7 @@ class FilePhases:
         return stack
 
     def check(self, stack: Stack, history: StackHistory) -> list[SetVariable] | None:
-        """Refuses missing variables, missing grants, used ports and other options of volumes before a build takes time.
+        """Refuses missing variables, missing grants, unfit ports and changed volumes before a build takes time.
         Returns the variables to store with the deployment."""
         current = self._before_build
         allowed = [*self._options.allow_unset, *(self._reader.unset_names if self._reader is not None else ())]
@@ -137,14 +140,13 @@ class FilePhases:
         grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._options.build_arg)
         self._planner.notes += grants.warn_of_new_hosts(self._client, self._info, stack, current)
         self._planner.notes += usedports.check(self._client, stack, current, is_allowed=self._options.allow_used_ports)
-        if refusals := list(
-            fixedsettings.find_volume_refusals(
-                stack,
-                [service.spec for service in current.values()],
-                cache(lambda: _last_specs(self._client, stack.name).values()),
-                cache(lambda: self._client.get("/swarm/volumes", SwarmVolumes).volumes),
-            )
-        ):
+        client, present = self._client, [service.spec for service in current.values()]
+        read_earlier = cache(lambda: _last_specs(client, stack.name).values())
+        list_volumes = cache(lambda: client.get("/swarm/volumes", SwarmVolumes).volumes)
+        if refusals := [
+            *fixedsettings.find_volume_refusals(stack, present, read_earlier, list_volumes),
+            *databaseports.find_refusals(stack, present, partial(firewalls.read, client)),
+        ]:
             raise refusal("", refusals)
         return self._variables
 
@@ -176,6 +178,11 @@ class FilePhases:
         orphans = _find_orphans(self._project, stack.name, absent)
         self._complete_specs(stack, current, builds, [current[name] for name in orphans], history.warnings)
         self._record_origin(stack, self._list_writable_copies(stack, history, current))
+        entries = self._config["services"].values()
+        awaited = {service_name(stack.name, key) for entry in entries for key in entry.get("depends_on") or ()}
+        job_files = jobfiles.force_changed_jobs(stack, awaited, history)
+        self.revision.origin = replace(self.revision.origin, job_files=job_files)
+        self._compare_checkout(stack, current, history)
         self._planner.standing_notes += [
             f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._options.prune
         ]
@@ -197,7 +204,7 @@ class FilePhases:
             self._project.directory, history, self.revision, updated
         )
         changes = self._planner.plan(stack, current, removals.first, removals.last, orphans=orphans)
-        if self._planner.withdrawals or self._planner.removed_safeguards:
+        if self._planner.withdrawals or self._planner.removed_safeguards or self._planner.losses:
             self._planner.has_later_files = origin.has_later_files(
                 self._project.directory, history, self.revision, updated
             )
@@ -274,6 +281,15 @@ class FilePhases:
             revision.origin, revision.commit, self._reader.shell_variables if self._reader else shell
         )
         origin.print_heading(self._client.target.name, stack.name, rows)
+
+    def _compare_checkout(self, stack: Stack, current: Mapping[str, Deployed], history: StackHistory) -> None:
+        present = {name: service.spec for name, service in current.items()}
+        check = checkouts.CheckoutCheck(self._project, stack, present, history, self.revision.origin)
+        check.compare_repository(has_commit=bool(self.revision.commit))
+        if self._reader is None:
+            check.compare_private_values(self._config, self._variables, self._client.target)
+        self.revision.origin = check.origin
+        self._planner.notes += check.losses
 
     def _record_promotion(self, promotion: Promotion) -> None:
         """The code is that of the other stack's commit, and only the settings are from this checkout."""

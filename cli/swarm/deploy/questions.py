@@ -10,6 +10,7 @@ from api.rules.rollout.addresses import Address, name_port
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.checks.differences import uses_host_network
+from cli.swarm.deploy.notes import Removal
 from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.plan import safeguards, withdrawals
 from cli.swarm.deploy.plan.plan import Plan
@@ -33,6 +34,9 @@ def list_losses(planner: Planner, changes: Plan, history: StackHistory, working:
     updates = [(present[spec.name], spec) for spec in changes.changed_specs() if spec.name in present]
     if ports := [port for before, after in updates for port in _list_opened_ports(before, after)]:
         yield f"This opens {', '.join(ports)} to other machines."
+    for loss in dict.fromkeys(planner.losses):
+        if not isinstance(loss, Removal) or not _are_removals_committed(planner, history):
+            yield f"{loss[0].upper()}{loss[1:]}." if loss.startswith(("this ", "the ")) else f"{loss}."
     if planner.lost_safeguards:
         yield f"This takes away {', '.join(planner.lost_safeguards)}."
     if planner.rollback_to:  # it has to be quick, and its purpose is to take the last version away

@@ -17,6 +17,7 @@ from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
 from cli.swarm.deploy import origin
+from cli.swarm.deploy.checks import checkouts, privatevalues
 from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.flags import add_arguments, manager_info, read_options
 from cli.swarm.deploy.lock import history_of, hold_lock
@@ -96,6 +97,9 @@ def main(words: Sequence[str]) -> str:
             if args.revision is None:  # the end of maintenance must not be undone with the release that followed it
                 keep_count |= stopped_by_hand(history, target)
             changes = planner.plan_return(specs, current, keep_count, new_files=new_files)
+            if (live := checkouts.find_last_from_file(history)) is not None and not history.has_values:
+                updates = [(current[spec.name].spec, spec) for spec in changes.changed_specs() if spec.name in current]
+                planner.warn(list(privatevalues.describe_rollback(live.origin, updates)))
             last = history.revisions[-1]
             undoes_nothing = not changes.lines and not returns_values
             if args.revision is None and last.result.is_good and last.origin.changed_values and undoes_nothing:

@@ -10,6 +10,7 @@ from api.errors import NotFound
 from api.rules.access.grants import Need, registry_needs
 from api.server.http import query_text, read_json, reply
 from api.server.requestkeys import WHOLE
+from api.server.routers.firewall import read_ports
 from api.types.access import GrantCheck
 from api.types.auth import AuthConfig
 from api.types.container import ContainerBrief
@@ -90,7 +91,7 @@ async def _compose_containers(call: Call) -> web.StreamResponse:
 
 
 async def _own_filtered_ports(call: Call) -> web.StreamResponse:
-    """A deployment reports only on its own services' ports, and those of the HTTP proxy."""
+    """A deployment reports only on its own services' ports, those that it may publish, and the HTTP proxy's."""
     nodes = decoding.from_json(await fetch_body(call), list[NodeFirewall])
     own = {
         f"{port.published_port}/{port.protocol}"
@@ -98,6 +99,7 @@ async def _own_filtered_ports(call: Call) -> web.StreamResponse:
         if service.endpoint is not None and call.owner.owns(service.spec.labels)
         for port in service.endpoint.ports
     }
+    own |= {port for port in read_ports(call.request) if call.owner.scope.has(f"port:{port.removesuffix('/tcp')}")}
     proxy = config_of(call.owner.view).listeners
     own |= {f"{proxy.http_port}/tcp", f"{proxy.https_port}/tcp"}
     for node in nodes:

@@ -1,5 +1,6 @@
 """The published ports that each node's firewall keeps closed."""
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -32,10 +33,10 @@ class SwarmFirewalls:
 
         await self._service.serve(member, {FIREWALL_SERVICE: handle})
 
-    async def list_all(self) -> list[NodeFirewall]:
-        """Sorted by name. Raises Unavailable."""
+    async def list_all(self, planned_ports: Sequence[str] = ()) -> list[NodeFirewall]:
+        """Sorted by name. `planned_ports` count as published. Raises Unavailable."""
         nodes = self._service.require_nodes()
-        mesh_ports = _list_mesh_ports(nodes.view)
+        mesh_ports = [*_list_mesh_ports(nodes.view), *planned_ports]
         has_routes = any(httplabels.routes(service.spec.labels) for service in nodes.view.all(Service))
 
         async def ask(node: Node) -> NodeFirewall:

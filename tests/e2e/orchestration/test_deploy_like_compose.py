@@ -160,7 +160,7 @@ def test_containers_see_the_same_as_under_compose(lab: Lab, tmp_path: Path) -> N
     for host in HOSTS:
         ModernDocker(lab.socket(host)).ok("system", "prune", "-f")
     emptiest = min(HOSTS, key=lambda host: len(lab.docker(host, "images", "-aq")))
-    project_on(shoald.Api(lab.socket(emptiest)), tmp_path).command("rollback", "same", "1")
+    project_on(shoald.Api(lab.socket(emptiest)), tmp_path).command("rollback", "same", "1", "--yes")
     assert sides[1]("web", "cat /built /conf/site.conf /key.pem").split() == ["hi", "one", "key"]
     assert sides[1]("db", "echo $RELEASE; cat /anonymous/row; grep -c migrate /data/starts").split() == ["1", "a", "2"]
 

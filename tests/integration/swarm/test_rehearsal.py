@@ -62,11 +62,11 @@ def test_tasks_are_isolated_until_they_are_deployed_or_the_copy_takes_over(tmp_p
         assert "cannot block outbound traffic" in copy.docker("service", "ps", "--no-trunc", "shop_agent")
 
         copy.write({"broken.yaml": "services: {worker: {command: 'false'}}"})
-        copy.deploy("shop", "worker", "-f", "compose.yaml", "-f", "broken.yaml", "--atomic", status=1)
+        copy.deploy("shop", "worker", "-f", "compose.yaml", "-f", "broken.yaml", "--atomic", "--yes", status=1)
         until(lambda: reaches("worker", "web"), what="the site's version")
         assert not reaches("worker", "outside:8092")
 
-        assert "give shop_worker outbound traffic" in copy.deploy("shop", "worker")
+        assert "give shop_worker outbound traffic" in copy.deploy("shop", "worker", "--yes")
         assert reaches("worker", "outside:8092")
         assert works("worker", "touch", "/shared/file")
         assert not reaches("web", "outside:8092")

@@ -148,7 +148,7 @@ def test_a_compose_file_is_deployed_changed_and_rolled_back(api: Api, tmp_path: 
     project.write({"password.txt": "second\n"})
     assert "second" not in project.deploy("site")
     container_with(api, "site_db", "second")
-    project.command("rollback", "site")
+    project.command("rollback", "site", "--yes")
     container_with(api, "site_db", "first")
     assert [revision["Result"] for revision in api.ok("GET", "/swarm/stacks/site/revisions")["Revisions"]] == [
         "succeeded"

@@ -84,7 +84,7 @@ def test_messages_name_what_concerns_all_ports_of_a_node():
 
 
 def refusing(status: int, message: str):
-    def get(path, kind):
+    def get(path, kind, **query):
         raise error_of(status, None, json.dumps({"message": message}).encode())
 
     return SimpleNamespace(get=get)

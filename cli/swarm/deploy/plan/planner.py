@@ -18,7 +18,7 @@ from cli.swarm.common.compose import contains_home
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
-from cli.swarm.deploy.notes import digest_note, group_notes
+from cli.swarm.deploy.notes import Loss, digest_note, group_notes
 from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.origin import describe_lost_commits
 from cli.swarm.deploy.plan import (
@@ -58,6 +58,8 @@ class Planner:
         """About what this deployment does. Printed together with the next ones, before the plan."""
         self.standing_notes: list[str] = []
         """About the file or the swarm. Their cause lasts, so they are not repeated."""
+        self.losses: list[Loss] = []
+        """The printed warnings of that kind."""
         self.known_warnings: set[str] | None = None
         """The digests of those of the last deployment. None: no file is deployed."""
         self.warnings: list[str] | None = None
@@ -172,11 +174,16 @@ class Planner:
         self.notes += sharedhosts.describe_remaining_paths(changed, others)
         self.notes += sharedhosts.describe_redirects(changed, others)
 
+    def warn(self, notes: Sequence[str]) -> None:
+        """Prints warnings of the plan. None of a loss passes without becoming a question."""
+        self.losses += [note for note in notes if isinstance(note, Loss)]
+        output.warn(*group_notes(notes))
+
     def _collect_warnings(self) -> None:
         standing, known = list(filter(None, self.standing_notes)), self.known_warnings
         if known is not None:
             self.warnings = sorted({*(self.warnings or ()), *map(digest_note, standing)})
-        output.warn(*group_notes([*(note for note in standing if digest_note(note) not in (known or ())), *self.notes]))
+        self.warn([*(note for note in standing if digest_note(note) not in (known or ())), *self.notes])
         self.notes, self.standing_notes, self.known_warnings = [], [], None
 
     def _plan_data(self, stack: Stack, leaving: list[str], removed: list[str], *, is_restore: bool) -> DataPlan:

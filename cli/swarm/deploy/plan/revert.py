@@ -20,6 +20,7 @@ from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL
 from cli.swarm.deploy.model import IMAGE_ID, File, written_sources_by_path
+from cli.swarm.deploy.notes import Loss
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
 from cli.swarm.deploy.plan.specstack import build_stack, dependencies_of
 from cli.swarm.deploy.selection import select_services
@@ -255,7 +256,7 @@ class Revert:
                 wanted[index] = replace(spec, mode=earlier[spec.name].mode)
         for spec in wanted:
             now = present.specs.get(spec.name) or _with_same_route(spec, present.specs.values())
-            self.notes += [f"{spec.name}: {note}" for note in accesscontrol.describe_rollback_losses(now, spec)]
+            self.notes += _describe_lost_access_control(now, spec)
             if spec.name in present.running and _has_no_replicas(spec) and not _has_no_replicas(now):
                 self.notes.append(f"{spec.name}: is stopped, because that revision has no replicas of it")
             if spec.name not in present.specs and _has_no_replicas(spec):
@@ -392,3 +393,12 @@ def _task_version(spec: ServiceSpec) -> object:
 def _ports_and_routes_of(spec: ServiceSpec) -> set[object]:
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     return {*(port.published_port for port in ports), *([httplabels.HOST] if httplabels.HOST in spec.labels else [])}
+
+
+def _describe_lost_access_control(present: ServiceSpec, restored: ServiceSpec) -> list[str]:
+    """A lost access rule has its own question. Earlier passwords are no loss for a service that has none now."""
+    rules, has_passwords = accesscontrol.lost_protections(present, restored), accesscontrol.password_files(present)
+    return [
+        (Loss if has_passwords and note not in rules else str)(f"{restored.name}: {note}")
+        for note in accesscontrol.describe_rollback_losses(present, restored)
+    ]

@@ -11,10 +11,12 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from api.errors import ShoalError
-from api.types.mountsharing import has_writable_data, repository_of
-from api.types.swarm import ServiceSpec
+from api.rules.volumes.datamounts import is_data
+from api.types.mountsharing import is_local_volume, repository_of
+from api.types.swarm import Mount, ServiceSpec
 from cli.swarm.deploy.model import DATABASE_IMAGES, IMAGE, IMAGE_ID, Stack, mounts_of, with_default_tag
 from cli.swarm.deploy.translate.lookups import ImageLookups
+from cli.swarm.deploy.translate.projectpaths import is_tracked_text
 
 RESPONSE_S: Final = 1.5
 """Since the last request or response. The requests run beside the build, and those for kept tags beside the rollout."""
@@ -37,12 +39,19 @@ def find_kept(stack: Stack, present: Mapping[str, ServiceSpec]) -> set[str]:
     """The tags whose services keep their digests. One service decides for all, so that they run one version."""
     specs = [*(service.spec for service in stack.services), *stack.unselected]
     kept = {tag_of(service.spec) for service in stack.services if service.keeps_image}
+    tracked = {path for service in stack.services for path in service.project_paths if is_tracked_text(path)}
     for spec in specs:
         # Only the present spec has the volumes for the image's VOLUME.
-        has_data = any(has_writable_data(mounts_of(each)) for each in (spec, present.get(spec.name, spec)))
+        mounts = [*mounts_of(spec), *mounts_of(present.get(spec.name, spec))]
+        # Data on shared storage can be migrated too.
+        has_data = any(is_data(mount, tracked) or _is_shared_storage(mount) for mount in mounts)
         if has_data or repository_of(spec.task_template) in DATABASE_IMAGES:
             kept.add(tag_of(spec))
     return kept
+
+
+def _is_shared_storage(mount: Mount) -> bool:
+    return mount.type == "volume" and not mount.read_only and not is_local_volume(mount)
 
 
 class PresentTags:

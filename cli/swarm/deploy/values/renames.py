@@ -15,6 +15,7 @@ from api.types.values import ServiceUses
 from cli import output
 from cli.swarm.common import envfiles, git
 from cli.swarm.deploy.model import Stack, service_name
+from cli.swarm.deploy.notes import Removal
 from cli.swarm.deploy.values.checkout import Checkout
 from cli.swarm.deploy.values.requests import format_command
 from cli.swarm.deploy.values.stored import Stored
@@ -156,7 +157,7 @@ def describe_older_files(stored: Stored, uses: Mapping[str, ServiceUses]) -> Ite
         dropped = sorted(live - planned)
         newest = max((changed_at.get(file, 0) for file in dropped), default=0)
         if older := [file for file in sorted(planned - live) if changed_at.get(file, newest) < newest]:
-            yield (
+            yield Removal(
                 f"{name}: gets the stored {', '.join(older)} in place of {', '.join(dropped)}. Those values are older, "
                 f"and may be revoked. {PULL}"
             )
@@ -169,7 +170,7 @@ def describe_unused_files(checkout: Checkout, stack: Stack, uses: Mapping[str, S
     for file in sorted(_list_files(stored.uses.values()) - _list_files(planned) - _list_named(checkout)):
         if stored.content_of(file):
             move = format_command("mv", checkout.stack, file, "NEW")
-            yield f"the services lose the stored {file}. If it was renamed, keep it with {move}"
+            yield Removal(f"the services lose the stored {file}. If it was renamed, keep it with {move}")
 
 
 def _list_files(services: Iterable[ServiceUses]) -> set[str]:

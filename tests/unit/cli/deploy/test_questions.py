@@ -17,12 +17,21 @@ from api.types.swarm import (
     TaskSpec,
 )
 from cli.swarm.deploy import questions
+from cli.swarm.deploy.notes import Loss, Removal
 from cli.swarm.deploy.plan import safeguards, withdrawals
 
 ROUTE = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
 ALLOW = ROUTE | {"shoal.http.allow": "10.0.0.0/8"}
 SERVED = Address(name="https://shop.test", service="shop_web", host="shop.test", works=True, state="200 OK")
-LISTS = ("lost_files", "restricted_files", "lost_safeguards", "lost_commits", "newer_commits", "lost_outbound")
+LISTS = (
+    "lost_files",
+    "restricted_files",
+    "lost_safeguards",
+    "lost_commits",
+    "newer_commits",
+    "lost_outbound",
+    "losses",
+)
 
 
 def web(labels=None, *, secret="", address="", network="", port=8080):
@@ -102,3 +111,11 @@ def test_it_needs_confirmation(present, planned, facts, expected):
 )
 def test_it_needs_none(present, planned, facts):
     assert list_losses(present, planned, **facts) == ""
+
+
+def test_a_warning_of_a_loss_needs_confirmation_also_in_a_rollback():
+    loss = Loss("shop_web: gets revoked passwords")
+    for facts in ({}, {"rollback_to": 1}, {"has_later_files": True}):
+        assert list_losses(web(), web(), losses=[loss], **facts) == f"{loss}."
+    assert list_losses(web(), web(), losses=[Removal(loss)]) == f"{loss}."
+    assert not list_losses(web(), web(), losses=[Removal(loss)], has_later_files=True)

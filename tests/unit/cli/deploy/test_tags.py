@@ -46,6 +46,7 @@ def test_a_silent_registry_is_named_and_its_late_response_changes_no_service(mon
         ({"volumes": [{"type": "volume", "source": "data", "target": "/data", "read_only": True}]}, set()),
         ({"volumes": [{"type": "bind", "source": "/etc/localtime", "target": "/etc/localtime"}]}, set()),
         ({"volumes": [{"type": "volume", "source": "data", "target": "/data"}]}, {"app:latest"}),
+        ({"volumes": [{"type": "volume", "source": "nfs", "target": "/data"}]}, {"app:latest"}),
         ({"pull_policy": "missing"}, {"app:latest"}),
         ({"pull_policy": "never"}, {"app:latest"}),
         ({"image": "postgres:17"}, {"postgres:17"}),
