@@ -276,7 +276,7 @@ def backend_with_rules(pool: str) -> str:
 def restart_signature(listeners: HttpListeners, *facts: object) -> str:
     """Changes with everything that a running process cannot change."""
     backends = _BACKEND, POOL, waiting.render_backends({"": ""}, sys.maxsize)
-    scripts = forwardauth.SCRIPT, waiting.render_script(ROUTES)
+    scripts = forwardauth.SCRIPTS, waiting.render_script(ROUTES)
     text = repr((_render_frontend(listeners, (), (), "", 0, 0), backends, scripts, listeners, facts))
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
@@ -367,7 +367,7 @@ def render_files(
         ),
         secondtry.MISSES: b"",
         waiting.FILE: waiting.render_script(ROUTES).encode(),
-        forwardauth.FILE: forwardauth.SCRIPT.encode(),
+        **{file: script.encode() for file, script in forwardauth.SCRIPTS.items()},
         **{policy.page_file(rule.page): rule.page for rule in rules if rule.page},
     }
 

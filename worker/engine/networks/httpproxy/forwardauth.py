@@ -6,12 +6,16 @@ chooses a task. It uses HTTP/1.0, so the response is not chunked. It sets `req.a
 
 from typing import Final
 
-FILE: Final = "forwardauth.lua"
+ACTION: Final = "forward_auth"
+RESUMED_ACTION: Final = "forward_auth_resumed"
+"""For a request that has waited. It has run an action of the shared Lua state (`waiting.py`), and HAProxy 2.6 then runs
+none of a thread's own. Other requests avoid the lock of the shared state."""
+_FILE: Final = "forwardauth.lua"
+_RESUMED_FILE: Final = "forwardauth-resumed.lua"
 SOCKET: Final = "auth.sock"
 COOKIES_MAX: Final = 8
 """Of a 2xx response, which may refresh the session. The action puts them into `txn.auth_cookie1` and so on."""
-GLOBAL: Final = f"  lua-load {FILE}"
-"""Not per thread: in HAProxy 2.6, a request cannot run actions of both kinds of Lua state (`waiting.py`)."""
+GLOBAL: Final = f"  lua-load-per-thread {_FILE}\n  lua-load {_RESUMED_FILE}"
 
 FRONTEND: Final = """
 frontend auth
@@ -21,7 +25,7 @@ frontend auth
   use_backend %[var(txn.route),field(1,|)] unless {{ var(txn.route) -m beg once }}
 """
 
-SCRIPT: Final = r"""
+_SCRIPT: Final = r"""
 local TIMEOUT_S, BODY_BYTES_MAX = 10, 32768
 
 local function set(words)
@@ -77,7 +81,7 @@ local function refusal(txn, socket, status, headers)
   return reply
 end
 
-core.register_action("forward_auth", {"http-req"}, function(txn, service, copied)
+core.register_action(ACTION, {"http-req"}, function(txn, service, copied)
   local socket, reply = core.tcp(), nil
   socket:settimeout(TIMEOUT_S)
   if socket:connect("unix@/auth.sock") and socket:send(question(txn, service)) then
@@ -100,3 +104,7 @@ core.register_action("forward_auth", {"http-req"}, function(txn, service, copied
   if reply then txn:done(reply) end
 end, 2)
 """
+SCRIPTS: Final = {
+    file: f'local ACTION = "{action}"{_SCRIPT}' for file, action in ((_FILE, ACTION), (_RESUMED_FILE, RESUMED_ACTION))
+}
+"""By file name."""

@@ -20,7 +20,7 @@ from api.rules.labels.httplabels import PATH_PATTERN
 from api.rules.labels.httppolicy import HEADER_PATTERN, HOST_PATTERN, SERVICE_PATTERN, USER_PATTERN
 from api.types.httpproxy import HttpPolicy
 from worker.engine.networks.httpproxy import pages
-from worker.engine.networks.httpproxy.forwardauth import COOKIES_MAX
+from worker.engine.networks.httpproxy.forwardauth import ACTION, COOKIES_MAX, RESUMED_ACTION
 
 CHECKS_MAX: Final = 30
 """Of passwords, for one client address in 10 s. A password is remembered, right or wrong, and counts once."""
@@ -256,9 +256,11 @@ def _forward_auth(policy: HttpPolicy) -> Iterator[str]:
         copied = ",".join(_require_match(HEADER_PATTERN, header).lower() for header in policy.identity_headers)
         yield f"http-request set-var(req.auth_path) {_encode_sample(target.path)}"
         yield _set_reason_rule("forward-auth")
-        when = f" unless {_IS_PREFLIGHT}" if policy.preflight else ""
-        yield f"http-request lua.forward_auth {_require_match(SERVICE_PATTERN, target.service)} ,{copied}{when}"
-        rest = f"unless {{ var(req.authorized) -m bool }}{_exemption_condition(policy)}"
+        arguments = f"{_require_match(SERVICE_PATTERN, target.service)} ,{copied}"
+        resumed, exempt = "{ fe_name -m str resumed }", _exemption_condition(policy)
+        yield f"http-request lua.{ACTION} {arguments} unless {resumed}{exempt}"
+        yield f"http-request lua.{RESUMED_ACTION} {arguments} unless !{resumed}{exempt}"
+        rest = f"unless {{ var(req.authorized) -m bool }}{exempt}"
         yield from _refusal_lines("no-auth", 503, "authentication is not available", rest)
         for number in range(1, COOKIES_MAX + 1):
             cookie = f"var(txn.auth_cookie{number})"
