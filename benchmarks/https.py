@@ -150,21 +150,13 @@ class Bench:
         until(lambda: self.status(proxy, host) > 500, timeout_s=120, what=f"{proxy} to have a route for {host}")
 
     def processes(self, proxy: str) -> list[Path]:
-        found = []
-        for pid in cgroups.processes(self.lab.name, "m1"):
-            with contextlib.suppress(OSError):
-                if COMMANDS[proxy] in Path(f"/proc/{pid}/cmdline").read_bytes():
-                    found.append(Path(f"/proc/{pid}"))
-        if not found:
-            raise LabError(f"no process of {proxy} runs")
-        return found
+        return list_processes(self.lab, proxy)
 
     def cpu_s(self, proxy: str) -> float:
         """Shoal's includes its daemon, which writes the access log."""
         daemon = self.lab.host("m1").daemon
         processes = self.processes(proxy) + ([Path(f"/proc/{daemon.pid}")] if daemon and proxy == "shoal" else [])
-        fields = [(process / "stat").read_text().rpartition(")")[2].split() for process in processes]
-        return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
+        return read_cpu_s(processes)
 
     def measure_requests(self, proxy: str, method: str, routes: str, seconds: int) -> None:
         before_s = self.cpu_s(proxy)
@@ -236,6 +228,22 @@ class Bench:
         for proxy in ("shoal", "traefik"):
             self.wait_routed(proxy, f"{names[-1]}.test")
         until(lambda: len(self.processes("shoal")) == 1, timeout_s=300, what="replaced processes to exit", interval_s=1)
+
+
+def list_processes(lab: Lab, proxy: str) -> list[Path]:
+    found = []
+    for pid in cgroups.processes(lab.name, "m1"):
+        with contextlib.suppress(OSError):
+            if COMMANDS[proxy] in Path(f"/proc/{pid}/cmdline").read_bytes():
+                found.append(Path(f"/proc/{pid}"))
+    if not found:
+        raise LabError(f"no process of {proxy} runs")
+    return found
+
+
+def read_cpu_s(processes: list[Path]) -> float:
+    fields = [(process / "stat").read_text().rpartition(")")[2].split() for process in processes]
+    return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
 
 
 def _labels(name: str, *hosts: str) -> dict[str, str]:

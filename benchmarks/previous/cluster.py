@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks.growth import Swarm
-from benchmarks.https import BACKEND, HOST, SINK
+from benchmarks.https import BACKEND, HOST, SINK, list_processes, read_cpu_s
 from benchmarks.network_paths import BYTES, CLIENT, MESH, SERVER
 from benchmarks.peers import nodes
 from benchmarks.peers.isolation import isolated
@@ -23,6 +23,8 @@ from lab.wait import until
 
 REQUESTS = 10_000
 HTTPS_ROW = f"{REQUESTS} HTTPS requests"
+FORWARD_AUTH_ROW = f"{REQUESTS} with forward-auth"
+PROTECTED = "/protected"
 FIRST_PORT = 9_000
 
 
@@ -45,16 +47,37 @@ def prepare(site: Swarm, files: Path) -> None:
     until(lambda: lab.run("registry", *curl).stdout == "hello", timeout_s=60, what="the route")
 
 
+def add_forward_auth(site: Swarm) -> None:
+    """A second route of the backend, which is also its authentication service."""
+    labels = {"path": PROTECTED, "port": "80", "forward-auth": "service:backend/"}
+    options = [f"--label-add=shoal.http.route.protected.{name}={value}" for name, value in labels.items()]
+    site.lab.docker("m1", "service", "update", *options, "backend")
+    curl = ("curl", "-qsk", "--noproxy", "*", f"https://{HOST}{PROTECTED}")
+    until(lambda: site.lab.run("registry", *curl).stdout == "hello", timeout_s=60, what="the protected route")
+    until(lambda: len(list_processes(site.lab, "shoal")) == 1, timeout_s=300, what="replaced processes to exit")
+
+
 def https(site: Swarm, _: int) -> dict[str, float]:
-    """32 TLS connections to the proxy of m1, for a second."""
-    for duration in ("-d1s", "-d10s"):  # on a busy machine, the handshakes can take the whole second
-        output = site.lab.run("registry", str(HTTP_TOOLS / "wrk"), "-t1", "-c32", duration, f"https://{HOST}/").stdout
-        found = re.search(r"Requests/sec:\s*([\d.]+)", output)
+    return _measure_requests(site, HTTPS_ROW, "/")
+
+
+def forward_auth(site: Swarm, _: int) -> dict[str, float]:
+    return _measure_requests(site, FORWARD_AUTH_ROW, PROTECTED)
+
+
+def _measure_requests(site: Swarm, row: str, path: str) -> dict[str, float]:
+    """32 TLS connections to the proxy of m1, for 3 s. Other load on the machine changes the CPU time less."""
+    proxy, wrk = list_processes(site.lab, "shoal"), (str(HTTP_TOOLS / "wrk"), "-t1", "-c32")
+    for duration in ("-d3s", "-d10s"):  # on a busy machine, the handshakes can take seconds
+        before_s = read_cpu_s(proxy)
+        output = site.lab.run("registry", *wrk, duration, f"https://{HOST}{path}").stdout
+        found = re.search(r"(\d+) requests in.*Requests/sec:\s*([\d.]+)", output, re.DOTALL)
         if found is None or "Non-2xx" in output or "Socket errors" in output:
             break
-        if rate := float(found[1]):
+        if rate := float(found[2]):
+            cpu_s = (read_cpu_s(proxy) - before_s) / int(found[1])
             site.wait_quiet()
-            return {HTTPS_ROW: REQUESTS / rate}
+            return {row: REQUESTS / rate, f"{row}, HAProxy's CPU": REQUESTS * cpu_s}
     raise LabError(f"requests failed:\n{output}")
 
 

@@ -25,7 +25,8 @@ from lab.paths import LabError
 from tests.releases import RELEASES, unpack
 
 AIM = 1.05
-AIMS = {cluster.HTTPS_ROW: 1.03, cpu.CLIENT_ROW: 0.6, cpu.DAEMON_ROW: 0.3, cpu.PRUNE_ROW: 0.5}
+AIMS = {cluster.HTTPS_ROW: 1.03, cluster.FORWARD_AUTH_ROW: 1.03}
+AIMS |= {cpu.CLIENT_ROW: 0.6, cpu.DAEMON_ROW: 0.3, cpu.PRUNE_ROW: 0.5}
 WARM_UP = 2
 THIS = "this commit"
 
@@ -123,11 +124,14 @@ def _cluster(programs: Programs, turns: int, files: Path) -> Rows:
 
 
 def _proxy(programs: Programs, turns: int, files: Path) -> Rows:
-    """Only this row of `_cluster`, which needs many turns to show a difference of 3 %."""
+    """An ordinary route, and one with forward authentication. A difference of 3 % shows only in many turns."""
     with _sites(programs, workers=1) as sites:
         for site in sites.values():
             cluster.prepare(site, files)
-        return _in_turns(sites, cluster.https, turns)
+        rows = _in_turns(sites, cluster.https, turns)
+        for site in sites.values():
+            cluster.add_forward_auth(site)
+        return rows | _in_turns(sites, cluster.forward_auth, turns)
 
 
 PARTS = {
