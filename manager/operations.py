@@ -45,6 +45,8 @@ class UpdateService(Operation, frozen=True, kw_only=True):
     auth: str = ""
     roll_back: bool = False
     """The previous spec again, whatever `spec` says."""
+    keeps_nodes: bool = False
+    """The new tasks run on the nodes with their slots' volumes."""
     command: str = ""
 
 

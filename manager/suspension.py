@@ -20,4 +20,4 @@ def start_service(service: Service, now: int) -> Service:
     schedule = service.schedule
     if schedule is not None:
         schedule = replace(schedule, handled_until=max(now, schedule.handled_until), queued=0)
-    return replace(service, stopped_at=0, resumed_at=now, schedule=schedule)
+    return replace(service, stopped_at=0, resumed_at=now, returns_since=now, schedule=schedule)

@@ -93,7 +93,15 @@ class ControlBackend(Protocol):
         ...
 
     async def update_service(
-        self, ref: str, spec: ServiceSpec, version: int, auth: str = "", *, roll_back: bool = False, command: str = ""
+        self,
+        ref: str,
+        spec: ServiceSpec,
+        version: int,
+        auth: str = "",
+        *,
+        roll_back: bool = False,
+        keeps_nodes: bool = False,
+        command: str = "",
     ) -> None: ...
 
     async def promote_service(self, ref: str) -> None:

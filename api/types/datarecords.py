@@ -56,6 +56,8 @@ class DataRecord(Record, frozen=True, kw_only=True):
     """The places that a deployment has found in the project's directory."""
     ignored_paths: list[str] = []
     """Those in which it has found no data: a text file that git tracks, or a directory with the user's home."""
+    given_up: dict[str, int] = {}
+    """By path, how often a user has allowed a start without its files (`worker.exec.filledpaths`)."""
     awaited_restore: bool = False
     """At its last removal, the service was still waiting for `shoal site restore` to bring back its data."""
     had_lost_members: bool = False

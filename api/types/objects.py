@@ -327,6 +327,9 @@ class Service(Record, frozen=True, kw_only=True):
     """When a user stopped it (`manager.suspension`); 0 if it is not stopped."""
     resumed_at: int = 0
     """When a user last started it after a stop."""
+    returns_since: int = 0
+    """When a `shoal` command last replaced its tasks, unless it has been updated since. The next task of each slot has
+    `Task.must_return`."""
 
 
 class Hold(enum.StrEnum):
@@ -447,12 +450,16 @@ class Task(Record, frozen=True, kw_only=True):
     crashing_since: int = 0
     home: str = ""
     """The node with the local volumes of the slot's earlier tasks, for a service with the label `shoal.volumes`."""
+    must_return: bool = False
+    """It runs on `home` or nowhere, although its service has no such label."""
     volumes: dict[str, VolumeIdentity] = {}
     """By name, the volumes that have the slot's data. The node rejects the task if it has other ones."""
     empty_start: EmptyStart | None = None
     """The node first sets aside the volumes that earlier members have left there."""
     hostname: str = ""
     """For a spec without a host name (`manager.data.hostnames`)."""
+    given_up: dict[str, int] = {}
+    """As `DataRecord.given_up`."""
     stop_first: bool = False
     """The task must not run beside an earlier task of its slot. False for the order `start-first`, for jobs, and for
     tasks that a release before 0.2.0 created."""

@@ -6,12 +6,16 @@ from api.errors import Conflict, NotFound
 from api.types.container import TASK_ID_LABEL
 from daemon.engine import Engine
 from worker.exec.adapter import EngineAdapter, Reach
+from worker.exec.filledpaths import FilledPaths
 from worker.exec.images import ImageApi
 
 
 def task_engine(engine: Engine, images: ImageApi, reach: Reach, *, options: bool) -> EngineAdapter:
     """What runs this node's tasks. For `reach` and `options` see `EngineAdapter`."""
-    adapter = EngineAdapter(engine.containers, images, engine.volumes, engine.networks, reach, options=options)
+    filled_paths = FilledPaths(engine.volumes.root.with_name("filled-paths"))
+    adapter = EngineAdapter(
+        engine.containers, images, engine.volumes, engine.networks, reach, filled_paths=filled_paths, options=options
+    )
     engine.containers.secret_mounts.source = adapter.files_of
     engine.containers.secret_env.source = adapter.variables_of
     return adapter

@@ -211,13 +211,29 @@ class Control:
         return str(await self._leader.execute(ops.CreateService(spec=spec, auth=auth, command=command)))
 
     async def update_service(
-        self, ref: str, spec: ServiceSpec, version: int, auth: str = "", *, roll_back: bool = False, command: str = ""
+        self,
+        ref: str,
+        spec: ServiceSpec,
+        version: int,
+        auth: str = "",
+        *,
+        roll_back: bool = False,
+        keeps_nodes: bool = False,
+        command: str = "",
     ) -> None:
-        """`roll_back`: the service gets its previous spec again, and `spec` is ignored."""
+        """The options are as in `ops.UpdateService`."""
         if not roll_back:
             self._check_level(max(level_needed_by(spec), required_level(spec.labels)))
         await self._leader.execute(
-            ops.UpdateService(ref=ref, spec=spec, version=version, auth=auth, roll_back=roll_back, command=command)
+            ops.UpdateService(
+                ref=ref,
+                spec=spec,
+                version=version,
+                auth=auth,
+                roll_back=roll_back,
+                keeps_nodes=keeps_nodes,
+                command=command,
+            )
         )
 
     async def promote_service(self, ref: str) -> None:

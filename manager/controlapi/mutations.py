@@ -106,6 +106,7 @@ class Mutations:
     async def update_service(self, operation: ops.UpdateService) -> None:
         def change(batch: Batch) -> None:
             service = find_service(batch.view, operation.ref)
+            service = msgspec.structs.replace(service, returns_since=batch.now if operation.keeps_nodes else 0)
             if operation.roll_back:
                 _check_service_version(service, operation.version)
                 before = revisions.rolled_back(batch.view, service, batch.now)

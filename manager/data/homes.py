@@ -19,9 +19,10 @@ from msgspec.structs import replace
 
 from api.rules.specs.constraints import meets_placement
 from api.rules.wording.taskerrors import has_started
+from api.types.labels import SCHEDULE
 from api.types.labelstate import SlotStatus
 from api.types.lease import is_exclusive
-from api.types.mountsharing import is_adopted, is_local_volume, written_directories
+from api.types.mountsharing import is_adopted, is_local_volume, writable_local_volumes, written_directories
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.swarm import TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
@@ -60,6 +61,20 @@ def home_of(service: Service, number: int, default: str = "") -> str:
         return ""
     slot = service.slots.get(number)
     return slot.home if slot is not None and slot.home else default
+
+
+def find_required_home(service: Service, number: int, last: Task | None) -> str:
+    """The node to which `shoal start` or `shoal restart` sends the slot's next task, although no label keeps it with
+    its volumes; empty if there is none. `last`: the slot's newest task."""
+    slot, spec = service.slots.get(number), service.spec
+    if not service.returns_since or slot is None or spec.mode.replicated is None or SCHEDULE in spec.labels:
+        return ""
+    if volume_policy(spec.labels) or not writable_local_volumes(spec.task_template.container_spec.mounts):
+        return ""
+    # Once a task has returned, its successors may run anywhere again, as in Docker.
+    has_returned = last is not None and last.meta.created_at >= service.returns_since and may_have_written(last)
+    is_released = last is not None and last.meta.created_at >= service.returns_since and not last.must_return
+    return "" if has_returned or is_released else slot.home
 
 
 def with_home(service: Service, number: int, node_id: str, tasks: Iterable[Task], now: int) -> Service:

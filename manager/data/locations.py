@@ -17,7 +17,7 @@ from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation,
 from api.types.volumesets import Member, VolumeSet
 from manager.data.places import describe_place
 from manager.data.records import record_of
-from manager.data.replicas import replicas_may_share
+from manager.data.replicas import list_common_data, replicas_may_share, shares_one_copy
 from manager.data.writers import exclusive_rivals
 from manager.labels.definitions import STAY, is_replicated, stays_with_data, volume_policy
 from manager.replication import membersets
@@ -31,6 +31,8 @@ class NodeLimit(msgspec.Struct, frozen=True):
     """The nodes on which another replica has its volume."""
     alone: bool = False
     """Whether it also must not get the node of a replica that is scheduled together with it."""
+    together: bool = False
+    """Whether it must get the node of the replicas that are scheduled together with it."""
     reason: str = ""
     """For a task that gets no node."""
 
@@ -98,7 +100,10 @@ def limit_of(view: View, task: Task) -> NodeLimit | None:
     if not task.spec.container_spec.mounts:
         return apart  # the label of the location outlasts `docker service update --mount-rm`
     location = location_of_slot(view, task.labels, task.slot) or _find_lost_directory(view, task)
-    only = _limit_to_location(view, task, location) if location is not None else None
+    # The other replicas come first: the location may be that to which their volume has yet to move.
+    only = _limit_to_other_replicas(view, service, task) if service is not None else None
+    if location is not None and (only is None or only.only == location.node_id):
+        only = _limit_to_location(view, task, location)
     if only is not None and apart is not None:
         return replace(apart, only=only.only, reason=apart.reason or only.reason)
     return only or apart
@@ -111,6 +116,24 @@ def _find_lost_directory(view: View, task: Task) -> DataLocation | None:
     if location is None or not location.name.startswith("/") or not stays_with_data(task.labels):
         return None
     return location if view.get(Node, location.node_id) is None else None
+
+
+def _limit_to_other_replicas(view: View, service: Service, task: Task) -> NodeLimit | None:
+    """For a replica without a home. Replicas that have copies on several nodes already may go on spreading."""
+    record = record_of(service)
+    if task.home or not shares_one_copy(service.spec, record):
+        return None
+    slots = [slot for slot in service.slots.values() if slot.home]
+    nodes = {slot.home for slot in slots if not slot.removed_at} or {slot.home for slot in slots}
+    if not nodes and (location := location_of(view, task.labels)) is not None:
+        nodes = {location.node_id}
+    # Before the first start, the task that was scheduled first decides.
+    nodes = nodes or {other.node_id for other in view.tasks_of_service(service.id) if other.wanted and other.node_id}
+    if len(nodes) != 1:
+        return None if nodes else NodeLimit(together=True)
+    place, (node_id,) = list_common_data(service.spec, record)[0], nodes
+    reason = f"it shares {describe_place(place.name)} with the replicas on node {view.node_name(node_id)}"
+    return NodeLimit(only=node_id, reason=reason)
 
 
 def _limit_to_location(view: View, task: Task, location: DataLocation) -> NodeLimit | None:

@@ -25,8 +25,8 @@ class Place(NamedTuple):
     name: str
     """As `RecordedMount.place`."""
     mount: Mount
-    is_guarded: bool
-    """A label of the service says that a second writer would corrupt it."""
+    is_labelled: bool
+    """A label of the service says that a second writer would corrupt it, which also binds plain `docker` commands."""
 
     @property
     def target(self) -> str:
@@ -53,7 +53,7 @@ def written_places(spec: ServiceSpec) -> list[Place]:
 
 
 def mounted_places(service: str, labels: Mapping[str, str], mounts: Sequence[Mount]) -> list[Place]:
-    has_guard = is_protected(labels) or is_exclusive(labels)
+    has_label = is_protected(labels) or is_exclusive(labels)
     has_named_volume = any(
         is_local_volume(mount) and not mount.read_only and not is_anonymous(mount) for mount in mounts
     )
@@ -69,8 +69,8 @@ def mounted_places(service: str, labels: Mapping[str, str], mounts: Sequence[Mou
             continue
         # The labels are about a service's volumes. A directory beside them may be for logs, unless a label names it.
         is_named = posixpath.normpath(mount.target) in backed_up
-        is_guarded = has_guard and (mount.type == "volume" or is_named or not has_named_volume)
-        places.append(Place(place_of(replace(mount, source=source)), mount, is_guarded))
+        is_labelled = has_label and (mount.type == "volume" or is_named or not has_named_volume)
+        places.append(Place(place_of(replace(mount, source=source)), mount, is_labelled))
     return places
 
 

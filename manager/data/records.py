@@ -179,8 +179,11 @@ def _with_added_paths(record: DataRecord, spec: ServiceSpec, *, accepts: bool) -
     mounts = mounts_of(spec)
     comparison = _Comparison(record, spec)
     recorded = {mount.target: mount for mount in record.mounts}
+    accepted = _places_by_target(record.accepted or [])
     for mount in mounts:
         earlier = comparison.find_replaced_mount(mount)
+        if mount.target in accepted and mount.target not in recorded and earlier is None and not accepts:
+            continue  # it is recorded once its version has run, so that a version that fails leaves nothing behind
         if earlier is None:
             recorded[mount.target] = continue_mount(mount, comparison.find_same_data(mount) or mount)
         elif accepts or not _needs_consent(record, spec, mount):

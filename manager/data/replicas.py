@@ -3,12 +3,16 @@
 from collections.abc import Iterable
 
 from api.rules.labels import httplabels
+from api.rules.volumes.datamounts import is_data
 from api.types.datarecords import DataRecord
-from api.types.labels import BACKUP, SCALE
+from api.types.labels import BACKUP, DEPLOYED_BY, SCALE, SCHEDULE
 from api.types.lease import is_exclusive
+from api.types.mountsharing import is_adopted
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
-from manager.labels.definitions import is_replicated
+from manager.data.places import Place, written_places
+from manager.labels import disposable
+from manager.labels.definitions import is_replicated, stays_with_data
 from manager.labels.volumelabels import has_move_policy
 
 
@@ -16,8 +20,28 @@ def allows_sharing(spec: ServiceSpec) -> bool:
     return spec.labels.get(SHARE_LABEL) == "true"
 
 
+def list_common_data(spec: ServiceSpec, record: DataRecord) -> list[Place]:
+    """Return the data to which all replicas write under one name, unless it may be lost or split."""
+    places = [place for place in written_places(spec) if is_data(place.mount, record.ignored_paths)]
+    places = [place for place in places if ".Task." not in place.mount.source and not is_adopted(place.mount)]
+    # The scheduler keeps replicas off labelled data in any case.
+    is_limited = not replicas_may_share(spec, DataRecord(), ())
+    return [
+        place
+        for place in places
+        if (place.is_labelled and is_limited) or not disposable.covers_path(spec.labels, place.target)
+    ]
+
+
+def shares_one_copy(spec: ServiceSpec, record: DataRecord) -> bool:
+    """Return whether new replicas run on the node of the others, as under Compose."""
+    if DEPLOYED_BY not in spec.labels or spec.mode.replicated is None or SCHEDULE in spec.labels:
+        return False
+    return allows_sharing(spec) and stays_with_data(spec.labels) and bool(list_common_data(spec, record))
+
+
 def replicas_may_share(spec: ServiceSpec, record: DataRecord, nodes: Iterable[str]) -> bool:
-    """Return whether a further replica may start on the data of another one. The plan and the scheduler both ask here.
+    """Return whether the scheduler may start a further replica on the data of another one. The plan is stricter.
 
     Args:
         nodes: the node of each replica so far. Replicas that already share a node may go on doing so.

@@ -63,7 +63,7 @@ def may_share(one: Writer, other: Writer) -> bool:
 
 def was_declared_single(writer: Writer, services: Iterable[Service]) -> bool:
     """Whether a second writer is a fault. Without a file or a label, Docker's rules hold."""
-    return (writer.record.is_from_file or writer.place.is_guarded) and lacks_consent_to_share(writer, services)
+    return (writer.record.is_from_file or writer.place.is_labelled) and lacks_consent_to_share(writer, services)
 
 
 def lacks_consent_to_share(writer: Writer, services: Iterable[Service]) -> bool:
@@ -97,7 +97,7 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
         theirs = written_files(other)
         # A volume's name can contain the node's ID.
         for files, place in written_files(replace(task, node_id=other.node_id)).items():
-            if files not in theirs or not (place.is_guarded or theirs[files].is_guarded):
+            if files not in theirs or not (place.is_labelled or theirs[files].is_labelled):
                 continue
             own = Writer(service.spec, record_of(service), place)
             if owner.id == service.id or not may_share(own, Writer(owner.spec, record_of(owner), theirs[files])):

@@ -7,8 +7,10 @@ from typing import Final, NamedTuple
 from api.errors import InvalidArgument
 from api.rules.labels import httplabels
 from api.rules.labels.backuplabels import BINDS, check_mounts, check_volumes, included_binds
+from api.rules.labels.disposable import covers_path
 from api.rules.specs import templates
 from api.rules.volumes import backups
+from api.rules.volumes.datamounts import is_data
 from api.types.labels import (
     BACKUP,
     BACKUP_COMMAND,
@@ -187,6 +189,7 @@ def find_warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
 def _replica_warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
     replicas = spec.mode.replicated.replicas if spec.mode.replicated is not None else None
     volumes = volumes_of_all_replicas(spec.task_template.container_spec.mounts)
+    volumes = [mount for mount in volumes if not covers_path(spec.labels, mount.target)]
     if is_replicated(spec.labels):
         return []
     if not volumes or (replicas or 0) < 2 or not stays_with_data(spec.labels) or spec.labels.get(SHARE_LABEL) == "true":
@@ -211,6 +214,7 @@ def _directory_warnings(spec: ServiceSpec) -> list[str]:
     if (replicas or 0) < 2 or not follows_data or labels.get(SHARE_LABEL) == "true" or httplabels.HOST in labels:
         return []
     mounts = written_directories(spec.task_template.container_spec.mounts)
+    mounts = [mount for mount in mounts if is_data(mount) and not covers_path(labels, mount.target)]
     shared = [mount.source for mount in mounts if ".Task." not in mount.source]
     if not shared:
         return []

@@ -85,7 +85,7 @@ class Migration:
                     yield Grant(place=place.name, service=other.spec.name)
 
     def _is_second_writer(self, service: Service, place: Place, other: Service, theirs: Place) -> bool:
-        """Whether 0.4.0 reported a fault, and the data is guarded or both services are of one stack."""
+        """Whether 0.4.0 reported a fault, and a label protects the data or both services are of one stack."""
         one, two = service.spec, other.spec
         if place.target != theirs.target or not is_same_program(one.task_template, two.task_template):
             return False
@@ -100,7 +100,7 @@ class Migration:
             return False
         is_copy = one.task_template.container_spec.env == two.task_template.container_spec.env
         is_one_stack = records.stack_of(one) != "" and records.stack_of(one) == records.stack_of(two)
-        return place.is_guarded or theirs.is_guarded or (is_copy and is_one_stack)
+        return place.is_labelled or theirs.is_labelled or (is_copy and is_one_stack)
 
 
 def _place_names(service: Service, place: Place) -> set[str]:

@@ -255,6 +255,7 @@ def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -
     """A task of the service's present spec. It may run at once if no delay is due, and nothing of the slot runs but
     `serving`."""
     service, slot = context.service, whole_slot.without_task(serving)
+    required_home = homes.find_required_home(service, slot.number, whole_slot.newest)
     task = Task(
         id=context.new_id(),
         service_id=service.id,
@@ -268,8 +269,10 @@ def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -
         status=TaskStatus(timestamp=context.now, state=TaskState.NEW, message="created"),
         registry_auth=login_for(service, service.spec.task_template),
         earlier_auth=earlier_login_for(service, service.spec.task_template),
-        home=_find_home_node(service, slot, context.nodes.values()),
+        home=required_home or _find_home_node(service, slot, context.nodes.values()),
+        must_return=bool(required_home),
         hostname=hostnames.hostname_of_next_task(service, slot.number, whole_slot.tasks),
+        given_up=service.data.given_up if service.data is not None else {},
         stop_first=service.job is None and not starts_first(service),
         requires_ports=is_unproven(service, whole_slot.tasks),
         awaited_ports=find_awaited_ports(context, serving) if starts_first(service) else [],

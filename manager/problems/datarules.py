@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from api.rules.volumes.datamounts import is_data
 from api.rules.wording.hints import advise_label
-from api.types.labels import DISPOSABLE
-from api.types.mountsharing import volumes_of_all_replicas
+from api.types.labels import DISPOSABLE, PREFER, VOLUMES
 from api.types.objects import Service, TaskState
 from api.types.overview import Problem
 from api.types.volumelocations import SHARE_LABEL
@@ -13,9 +13,9 @@ from base.hostsocket import DOCKER
 from manager.data import stranded
 from manager.data.places import Place, describe_place, is_path, name_for_slot
 from manager.data.records import record_of, stack_of, unaccepted_changes
-from manager.data.replicas import has_declared_replicas
+from manager.data.replicas import allows_sharing, list_common_data
 from manager.data.writers import Files, Writer, keeps_writing, may_share, was_declared_single, written_files
-from manager.labels.definitions import stays_with_data, volume_policy
+from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 
@@ -52,21 +52,22 @@ def _check_changed_data(service: Service) -> Iterator[Problem]:
 
 
 def _check_divided_data(view: View, service: Service) -> Iterator[Problem]:
-    """A file means one volume for all replicas. Only a warning, because the volume may be a cache."""
-    name, record = service.spec.name, record_of(service)
-    if not record.is_from_file or has_declared_replicas(service.spec, record) or not keeps_writing(service):
+    """A file means one copy for all replicas. Only a warning, because the data may be a cache."""
+    name, record, labels = service.spec.name, record_of(service), service.spec.labels
+    if not record.is_from_file or not keeps_writing(service) or is_replicated(labels) or not stays_with_data(labels):
         return
     tasks = view.tasks_of_service(service.id)
     nodes = {task.slot: task.node_id for task in tasks if task.wanted and task.status.state is TaskState.RUNNING}
-    volumes = volumes_of_all_replicas(service.spec.task_template.container_spec.mounts)
-    if volumes and stays_with_data(service.spec.labels) and len(set(nodes.values())) > 1:
+    if len(set(nodes.values())) > 1 and (places := list_common_data(service.spec, record)):
         names = " and ".join(sorted(map(view.node_name, set(nodes.values()))))
         problem = service_problem(
             "two-writers",
             service,
-            f"The replicas of {name} write to different copies of volume {volumes[0].source}, on {names}",
-            "it was deployed with one replica, and each node has its own volume",
-            f"shoal scale {name}=1. If separate copies are right, put a count above 1 into the file",
+            f"The replicas of {name} write to different copies of {describe_place(places[0].name)}, on {names}",
+            "each replica lacks what the others have written",
+            f"copy the files to the first replica, and run shoal scale {name}=1. If separate copies are right, "
+            f"{advise_label(service.spec, DISPOSABLE, places[0].target)}. For shared storage, "
+            f"{advise_label(service.spec, VOLUMES, PREFER)}",
             part="copies",
         )
         yield as_warning(problem)
@@ -103,7 +104,9 @@ def _check_second_writers(view: View, services: Sequence[Service]) -> Iterator[P
             writer = Writer(service.spec, record_of(service), place)
             if len(slots) > 1 and was_declared_single(writer, services):
                 yield _sharing_replicas_problem(service, where)
-            rivals = [(other, theirs) for other, theirs in earlier if not may_share(writer, theirs)]
+            elif len(slots) > 1 and _lacks_label(writer):
+                yield as_warning(_sharing_replicas_problem(service, where))
+            rivals = [(other, theirs) for other, theirs in earlier if not _is_declared(writer, theirs)]
             if rivals:
                 other, theirs = max(rivals, key=lambda rival: _is_fault(writer, rival[1]))
                 problem = _sharing_services_problem(service, other, where)
@@ -111,10 +114,29 @@ def _check_second_writers(view: View, services: Sequence[Service]) -> Iterator[P
             earlier.append((service, writer))
 
 
+def _lacks_label(writer: Writer) -> bool:
+    """Whether a deployment would refuse these replicas today."""
+    common = {place.name for place in list_common_data(writer.spec, writer.record)}
+    return writer.record.is_from_file and not allows_sharing(writer.spec) and writer.place.name in common
+
+
+def _is_one_stack(one: Writer, other: Writer) -> bool:
+    return stack_of(one.spec) != "" and stack_of(one.spec) == stack_of(other.spec)
+
+
+def _is_declared(one: Writer, other: Writer) -> bool:
+    """Between stacks, only the label declares sharing. A grant merely keeps them deployable."""
+    if not is_data(one.place.mount, [*one.record.ignored_paths, *other.record.ignored_paths]):
+        return True
+    if _is_one_stack(one, other) or not (one.record.is_from_file or other.record.is_from_file):
+        return may_share(one, other)
+    return allows_sharing(one.spec) or allows_sharing(other.spec)
+
+
 def _is_fault(one: Writer, other: Writer) -> bool:
-    """Services that have no file in common cannot declare their sharing in one, so only a label makes it a fault."""
-    is_one_stack = stack_of(one.spec) != "" and stack_of(one.spec) == stack_of(other.spec)
-    return is_one_stack or one.place.is_guarded or other.place.is_guarded
+    """Sharing that an earlier deployment has accepted, or that no rule forbids to `docker` commands, is a warning."""
+    is_forbidden = _is_one_stack(one, other) or one.place.is_labelled or other.place.is_labelled
+    return is_forbidden and not may_share(one, other)
 
 
 def _sharing_replicas_problem(service: Service, where: str) -> Problem:
@@ -123,7 +145,7 @@ def _sharing_replicas_problem(service: Service, where: str) -> Problem:
         "two-writers",
         service,
         f"Several replicas of {name} write to {where}",
-        f"it was deployed with one replica, and {WHY}",
+        f"no label says that they may, and {WHY}",
         f"shoal scale {name}=1. {_consent_hint(service)}",
         part="replicas",
     )

@@ -190,17 +190,21 @@ def _schedule_group(
 ) -> list[Decision]:
     """Schedule equal tasks."""
     first = group[0]
+    if limit.together and len(group) > 1:
+        (decision,) = _schedule_group([first], infos, failures, limit, on_full_disks=on_full_disks)
+        if decision.node_id:
+            same_node = NodeLimit(only=decision.node_id, reason="the replicas share their data, so they need one node")
+            return [decision, *_schedule_group(group[1:], infos, failures, same_node, on_full_disks=on_full_disks)]
     candidates = list(infos.values())
     explanation = f": {limit.reason}" if limit.reason else ""
+    is_bound = stays_with_data(first.labels) or first.must_return
     if first.node_id:
         candidates = [infos[first.node_id]] if first.node_id in infos else []
     elif limit.only:
         candidates = [infos[limit.only]] if limit.only in infos else []
-    elif (home := infos.get(first.home)) is not None and (
-        stays_with_data(first.labels) or _can_return(first, home, limit)
-    ):
+    elif (home := infos.get(first.home)) is not None and (is_bound or _can_return(first, home, limit)):
         candidates = [home]
-        explanation = _why_only_home(first, home.node) if stays_with_data(first.labels) else ""
+        explanation = _why_only_home(first, home.node) if is_bound else ""
     checks = _Checks(first, on_full_disks=on_full_disks)
 
     def fits(info: NodeInfo) -> bool:
@@ -229,6 +233,11 @@ def _why_only_home(task: Task, node: Node) -> str:
     hostname = node.shown_name
     volumes = _volume_names_of(task)
     data = f", which has its volume {', '.join(volumes)}" if volumes else ""
+    if task.must_return:
+        return (
+            f": the task returns to node {hostname}{data}. To run it on any node, run docker service update --force "
+            f"{task.service_name}"
+        )
     label = f"{VOLUMES}={task.labels[VOLUMES]}" if VOLUMES in task.labels else BACKUP
     return f": the label {label} keeps the task on node {hostname}{data}"
 

@@ -29,7 +29,7 @@ def sync_with_service(task: Task, service: Service) -> Task:
     if runoptions.options_in(task.labels) != runoptions.options_in(labels) and not canary.has_template(task, service):
         labels = {name: value for name, value in labels.items() if not name.startswith(runoptions.PREFIX)}
         labels |= {name: value for name, value in task.labels.items() if name.startswith(runoptions.PREFIX)}
-    home = homes.home_of(service, task.slot, task.home)
+    home = task.home if task.must_return and service.returns_since else homes.home_of(service, task.slot, task.home)
     login, earlier = login_for(service, task.spec), earlier_login_for(service, task.spec)
     if (task.labels, task.registry_auth, task.earlier_auth, task.home) == (labels, login, earlier, home):
         return task

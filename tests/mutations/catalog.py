@@ -22,6 +22,34 @@ class Mutation:
 
 
 MUTATIONS = (
+    # Replicas and restarts
+    Mutation(
+        name="a-new-replica-may-run-on-any-node",
+        file="manager/data/locations.py",
+        old="if task.home or not shares_one_copy(service.spec, record):",
+        new="if record is not None:",
+        loses="half of the uploads, which each node keeps in a volume of its own",
+        test="tests/simulation/system/test_writers.py::test_scenario_with_writers[replicas_that_share_a_volume_run_on_its_node]",
+        fails_with="a replica has another copy of the volume",
+    ),
+    Mutation(
+        name="a-restart-may-choose-another-node",
+        file="manager/orchestrator/slots.py",
+        old="required_home = homes.find_required_home(service, slot.number, whole_slot.newest)",
+        new='required_home = ""',
+        loses="the rows of a database that a docker command has created",
+        test="tests/simulation/system/test_writers.py::test_scenario_with_writers[a_service_of_a_docker_command_returns_to_its_volume]",
+        fails_with="the task has left its volume",
+    ),
+    Mutation(
+        name="a-task-starts-without-its-directory",
+        file="worker/exec/filledpaths.py",
+        old="if self._is_recorded(task, path) and not",
+        new="if not self._is_recorded(task, path) and not",
+        loses="the rows on a disk that is not mounted",
+        test="tests/unit/exec/test_filled_paths.py::test_a_task_is_rejected_until_its_directory_is_back_or_given_up",
+        fails_with="DID NOT RAISE",
+    ),
     # The site's backup
     Mutation(
         name="one-service-declares-shared-data-disposable",
@@ -245,17 +273,17 @@ MUTATIONS = (
     Mutation(
         name="volume-moves-to-a-parent-directory",
         file="manager/data/plan/paths.py",
-        old="            _check_shifted(plan, service)",
-        new="            pass",
+        old="return plan.request.is_rollback and (old.subpath",
+        new="return (old.subpath",
         loses="the rows of a database, which sets up new files beside them",
-        test="tests/unit/data/test_paths.py::test_a_volume_with_files_does_not_move_to_a_parent_or_child_directory[/pg-db]",
+        test="tests/unit/data/test_paths.py::test_a_volume_with_files_does_not_move_to_another_path[/pg-db]",
         fails_with="the files shift",
     ),
     Mutation(
         name="mount-with-files-is-dropped",
         file="manager/data/plan/paths.py",
-        old="            _refuse_unmounted(plan, service, earlier, heirs)",
-        new="            pass",
+        old="if old.place not in replaced or self._is_mounted(old):",
+        new="if self._is_mounted(old):",
         loses="all that a database writes into its container after it has started empty",
         test="tests/unit/data/test_paths.py::test_a_mount_with_files_is_not_dropped[alone]",
         fails_with="the mount is dropped",
@@ -281,8 +309,8 @@ MUTATIONS = (
     Mutation(
         name="scaling-starts-a-second-writer",
         file="manager/data/plan/replicas.py",
-        old="if plan.request.counts and not is_exempt and",
-        new="if False and",
+        old="if plan.request.is_restore or SCHEDULE in spec.labels:",
+        new="if plan.request.counts or SCHEDULE in spec.labels:",
         loses="a database, on whose files shoal scale starts a second server",
         test="tests/unit/data/test_replicas.py::test_scaling_refuses_what_would_be_two_writers[a pinned database]",
         fails_with="assert False == True",
@@ -290,8 +318,8 @@ MUTATIONS = (
     Mutation(
         name="scaling-starts-a-service-beside-another-writer",
         file="manager/data/plan/sharing.py",
-        old="not (is_fault or self._is_one_owners())",
-        new="not self._is_one_owners()",
+        old="if request.is_restore or (place.is_local",
+        new="if request.counts or (place.is_local",
         loses="a directory to which a second service of the stack begins to write",
         test="tests/unit/data/test_replicas.py::test_scaling_beside_another_writer_needs_declared_sharing[labels0-True-/srv/v]",
         fails_with="assert False == True",
@@ -584,12 +612,12 @@ MUTATIONS = (
         fails_with="list index out of range",
     ),
     Mutation(
-        name="guarded-replicas-share",
+        name="replicas-share-without-the-label",
         file="manager/data/plan/replicas.py",
-        old="if guarded and not may_share(plan, service):",
+        old="if _count_writers(service) > _count_earlier_writers(plan, service, place):",
         new="if False:",
         loses="a database, to a second server on its files",
-        test="tests/unit/data/test_replicas.py::test_a_guarded_volume_gets_no_second_writer[move]",
+        test="tests/unit/data/test_replicas.py::test_data_gets_no_second_writer_without_the_label[labels0--v]",
         fails_with="assert [] == [<RefusalCode",
     ),
     Mutation(

@@ -53,10 +53,11 @@ from worker.engine.containers.rootfs.secrets import SecretFile
 from worker.engine.files import pathcalls
 from worker.engine.interfaces import Volumes
 from worker.engine.reserve import usage
-from worker.exec import assets
+from worker.exec import assets, filledpaths
 from worker.exec.containerconfig import build_endpoints, create_body, named_volumes
 from worker.exec.datachanges import DataChanges
 from worker.exec.dependencies import DependencyStore, expand_templates, list_references, target_path
+from worker.exec.filledpaths import FilledPaths
 from worker.exec.images import ImageApi, TaskImages
 from worker.exec.logs import ContainerLogs, read
 from worker.exec.slowstart import FailedChecks
@@ -172,6 +173,7 @@ class EngineAdapter:
         networks: NetworkApi,
         reach: Reach,
         *,
+        filled_paths: FilledPaths,
         options: bool = False,
     ) -> None:
         """
@@ -188,6 +190,9 @@ class EngineAdapter:
         self._networks = networks
         self.dependencies = DependencyStore()
         self._data_changes = DataChanges()
+        self._filled_paths = filled_paths
+        self._unfilled: set[str] = set()
+        """The containers with a path that has no files yet."""
         self._making = asyncio.Lock()
         """Keeps a network that the node makes for itself while a container for it is made."""
         self._with_secrets: dict[str, Task] = {}
@@ -276,6 +281,9 @@ class EngineAdapter:
             self._with_secrets[seen.container_id] = task
         if seen.container_id and task.spec.container_spec.wait_for_attach:
             self._need_client.add(seen.container_id)
+        self._unfilled.discard(seen.container_id)
+        if seen.phase in (Phase.RUNNING, Phase.EXITED) and not await self._filled_paths.record(task):
+            self._unfilled.add(seen.container_id)
         return seen
 
     async def _observe_container(self, task: Task) -> Observation:
@@ -303,6 +311,7 @@ class EngineAdapter:
     async def prepare(self, task: Task) -> None:
         """Make sure of the image and the volumes, create the container under the task's name."""
         await self.dependencies.ready(task)
+        await self._filled_paths.require(task)
         task = expand_templates(task)
         interfaces = (
             await self._networks.interfaces() if task.host_ports and publishing.values_by_port(task.labels) else {}
@@ -360,6 +369,12 @@ class EngineAdapter:
         await self.start(container_id)
 
     async def wait_for_exit_or_health(self, container_id: str) -> None:
+        """It returns earlier if the next observation should look for a path's first files."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(filledpaths.POLL_S if container_id in self._unfilled else None):
+                await self._wait_for_change(container_id)
+
+    async def _wait_for_change(self, container_id: str) -> None:
         with contextlib.suppress(NotFound):
             if health := self._health.get(container_id):
                 await self._containers.wait_for_health_change(container_id, health)
@@ -382,6 +397,7 @@ class EngineAdapter:
         self._with_secrets.pop(container_id, None)
         self._health.pop(container_id, None)
         self._need_client.discard(container_id)
+        self._unfilled.discard(container_id)
         self._ids = {task_id: known for task_id, known in self._ids.items() if known != container_id}
 
     async def strays(self, known: Collection[str]) -> Sequence[str]:

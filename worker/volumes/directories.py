@@ -3,6 +3,7 @@ restore fills one that has none."""
 
 import os
 from collections.abc import Sequence
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -67,14 +68,25 @@ def install(complete: Path, path: Path, now: int) -> list[str]:
 
 
 def has_files_at(volume: Path, path: str) -> bool:
-    """Return whether this directory of a volume has an entry. Containers write there, so no link leads outside."""
+    """Return whether this directory of a volume has a file. Containers write there, so no link leads outside."""
     try:
         with Root(volume).open_top() as top:
             descriptor = openat2.open_in_root(top, path, os.O_RDONLY | os.O_DIRECTORY)
     except OSError:  # a mount would hide no files there
         return False
     with closing_fd(descriptor):
-        return not Root(descriptor).is_empty()
+        return has_files(Root(descriptor))
+
+
+def has_files(root: Root) -> bool:
+    """Empty directories are no files: a mount point leaves them behind, and so does a program that refuses to start."""
+    with closing(root.walk()) as directories:
+        for directory in directories:
+            for entry in directory.entries():
+                if not entry.is_directory:
+                    return True
+                directory.descend(entry)
+    return False
 
 
 def _has_data(path: str) -> bool:
@@ -88,26 +100,22 @@ def _has_data(path: str) -> bool:
 
 
 def _has_only_placeholders(root: Root) -> bool:
-    """Whether all files are placeholders, within the limits. An empty subdirectory does not come from a checkout."""
+    """Whether all files are placeholders, within the limits."""
     total = 0
     try:
         for directory in root.walk():
-            is_empty = True
             for entry in directory.entries():
-                is_empty = False
                 if entry.name == "lost+found" and directory.depth == 0:
                     continue
-                if entry.is_directory and directory.depth < DEPTH_MAX:
+                if entry.is_directory:
                     directory.descend(entry)
                     continue
-                if entry.is_directory or entry.name not in PLACEHOLDERS:
+                if directory.depth > DEPTH_MAX or entry.name not in PLACEHOLDERS:
                     return False
                 info = directory.stat(entry.name)
                 total += 0 if info is None else info.st_size
                 if total > PLACEHOLDER_BYTES_MAX:
                     return False
-            if is_empty and directory.depth:
-                return False
     except PermissionError:  # what cannot be read, as on NFS with root_squash, may be data
         return False
     return True

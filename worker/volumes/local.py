@@ -26,6 +26,7 @@ from worker.engine.volumes.model import VolumeRecord
 from worker.engine.volumes.pruning import is_plain_directory
 from worker.engine.volumes.store import VolumeStore
 from worker.volumes import filesystems
+from worker.volumes.directories import has_files
 
 log = logging.getLogger(__name__)
 
@@ -254,6 +255,6 @@ def empty_directories(data: dict[str, Path]) -> set[str]:
     empty = set()
     for name, directory in data.items():
         with suppress(OSError):
-            if Root(directory).is_empty():
+            if not has_files(Root(directory)):
                 empty.add(name)
     return empty

@@ -187,7 +187,8 @@ def routes(backend: ClusterBackend, networks: ServiceNetworks, images: ImagePinn
             request.match_info["id"],
             "" if back or await _was_read_back(request) else _command_id_of(request),
         )
-        await control.update_service(ref, spec, version, auth, roll_back=back, command=command)
+        keeps_nodes = query_flag(request, "keepNodes")
+        await control.update_service(ref, spec, version, auth, roll_back=back, keeps_nodes=keeps_nodes, command=command)
         if not back:
             await images.on_spec_stored(spec)
         if not is_first(request) or request.headers.get("User-Agent", "").startswith(DECODING_CLIENTS):

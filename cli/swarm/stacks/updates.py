@@ -225,7 +225,8 @@ def _update_service(client: Client, service_id: str, change: Callable[[Spec], Sp
         view = client.get(path, ServiceView)
         spec = change(view.spec)
         if spec != view.spec:
-            response = client.post(f"{path}/update", ServiceUpdated, spec, version=view.version.index)
+            version = view.version.index
+            response = client.post(f"{path}/update", ServiceUpdated, spec, version=version, keepNodes=replaces_tasks)
             output.warn(*(response.warnings or ()))
         return _Sent(service_id, spec, old_tasks, replaces_tasks)
 

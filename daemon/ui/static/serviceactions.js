@@ -81,11 +81,15 @@ export function serviceActions(model, id, changed) {
     return true;
   }
 
-  async function update(verb, edit) {
+  function forceUpdate(wanted) {
+    wanted.TaskTemplate.ForceUpdate = (wanted.TaskTemplate.ForceUpdate ?? 0) + 1;
+  }
+
+  async function update(verb, edit, query = {}) {
     const { Spec } = await get(path);
     const wanted = structuredClone(Spec);
     edit(wanted);
-    return (await confirm(verb, Spec, wanted)) && send(Spec, wanted);
+    return (await confirm(verb, Spec, wanted)) && send(Spec, wanted, query);
   }
 
   /** A deployed service is rolled back with its stack, because alone it could return to data that another has taken
@@ -146,12 +150,7 @@ export function serviceActions(model, id, changed) {
   let restartVerb = "";
   const anew = el("button", {
     type: "button",
-    click: () =>
-      doing(anew, () =>
-        update(restartVerb, (wanted) => {
-          wanted.TaskTemplate.ForceUpdate = (wanted.TaskTemplate.ForceUpdate ?? 0) + 1;
-        }),
-      ),
+    click: () => doing(anew, () => update(restartVerb, forceUpdate, { keepNodes: true })),
   });
   const scaling = field("Tasks", replicas, "Scale", () =>
     update("Scale", (wanted) => {

@@ -5,7 +5,7 @@ needs the user's word, unless the data that it leaves is known to be empty. So a
 
 1. Each service runs on the node that has its data (`placement`).
 2. Each path keeps its recorded volume or directory (`changes`, `paths`).
-3. No further replica gets an empty volume, or shares a guarded one (`replicas`).
+3. No further replica gets an empty volume, or writes to data without a label that allows it (`replicas`).
 4. No other service writes to the data, unless a file or a label declares that (`sharing`).
 
 It never gives consent on the user's behalf, and the record owns the data at any count, also at 0. It runs for the plan,
@@ -59,6 +59,7 @@ def admit(view: View, survey: Survey, stack: str, request: DataRequest, this_nod
     for service in plan.services:
         record = _declared_record(service, counts.get(service.name))
         record = unprotected.with_project_paths(plan, service, record)  # it may have got another service's record
+        record = _with_given_up_paths(plan, service, record)
         if record.mounts or record.accepted:
             stored[service.name] = record
     for name, earlier in plan.result.replaces.items():
@@ -105,6 +106,13 @@ def _declared_record(service: Planned, count: int | None) -> DataRecord:
     lasting = {mount.target for mount in records.select_lasting_mounts(record)}
     remaining = {mount.target: mount for mount in record.mounts if mount.target not in lasting}
     return replace(record, accepted=None) if remaining == accepted else record
+
+
+def _with_given_up_paths(plan: Plan, service: Planned, record: DataRecord) -> DataRecord:
+    """A node starts no task without a path that has had files, until the user names it."""
+    paths = [mount.place for mount in service.mounts if is_path(mount.place)]
+    counts = {path: record.given_up.get(path, 0) + int(plan.is_named([path])) for path in paths}
+    return replace(record, given_up={path: count for path, count in counts.items() if count})
 
 
 def begin(view: View, stack: str, request: DataRequest) -> Admission:

@@ -17,7 +17,7 @@ from base.hostsocket import DOCKER
 from manager.data import records
 from manager.data.mountindex import MountIndex
 from manager.data.places import describe_place, is_path, name_for_slot, replicas_of, slots_of
-from manager.data.plan import copies, datacopy, lost, members, paths, subpaths
+from manager.data.plan import copies, datacopy, lost, members, paths
 from manager.data.plan.predecessors import Predecessor, Predecessors
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
@@ -47,31 +47,30 @@ def check(plan: Plan) -> None:
 def _check_mounts(plan: Plan, service: Planned, predecessors: Predecessors) -> None:
     matches = predecessors.match(service)
     judge = _Judge(plan, service, predecessors)
-    subpath_check = subpaths.Check(plan, service)
     accepted = {}
     until_it_runs = {}
     for mount, earlier in matches:
         accepted[mount.target] = _accept_mount(plan, service, predecessors, mount, earlier)
         if earlier is not None:
             judge.compare(mount, _newest_data(plan, service, mount, _choose_likeliest_predecessor(plan, earlier)))
-            if earlier.service == service.name or _is_renamed(plan, service, predecessors, earlier):
-                subpath_check.compare(mount, earlier)
             if earlier.mount.place in accepted[mount.target].left:
                 until_it_runs[mount.target] = replace(earlier.mount, target=mount.target)
     new = [mount for mount, earlier in matches if earlier is None]
-    compared = [option for _, earlier in matches if earlier is not None for option in (earlier, *earlier.alternatives)]
-    continued = {earlier.mount.place for earlier in compared if earlier.is_certain}
-    if (successor := paths.check(plan, service, new, continued)) is not None:
+    compared = {
+        (option.mount.place, mount.place)
+        for mount, earlier in matches
+        if earlier is not None
+        for option in (earlier, *earlier.alternatives)
+        if option.is_certain
+    }
+    path_check = paths.Check(plan, service)
+    path_check.run({(old, new) for old, new in compared if not records.is_same(old, new)})
+    if (successor := path_check.find_successor(new, {old for old, _ in compared})) is not None:
         accepted[successor.target] = successor
-    _note_volumes_above_data(plan, service)
     service.record = replace(service.record, accepted=list(accepted.values()))
     if service.before is None:  # if it fails, its predecessor returns to data that was not left
         mounts = list((accepted | until_it_runs).values())
         service.record = _inherit_from_predecessor(plan, service, replace(service.record, mounts=mounts))
-
-
-def _is_renamed(plan: Plan, service: Planned, predecessors: Predecessors, earlier: Predecessor) -> bool:
-    return not predecessors.is_still_mounted(earlier) and plan.has_same_image(earlier.service, service.spec)
 
 
 def _choose_likeliest_predecessor(plan: Plan, earlier: Predecessor) -> Predecessor:
@@ -184,7 +183,7 @@ class _Judge:
         text += f", which {objection.reason}"
         way_out = self._advice_to_choose(earlier) or objection.remedy
         advice = datacopy.Advice()
-        if subpaths.has_files(plan, new, mount.subpath or ""):
+        if paths.has_files(plan, new, mount.subpath or ""):
             advice = datacopy.advise_new_volume(plan, mount)
         elif not self._advice_to_choose(earlier):
             needs_flag = self._needs_flag_with_files(mount, earlier.mount)
@@ -253,7 +252,7 @@ class _Judge:
             return _Objection(f"is the data of {owner.service} at {owner.mount.target}", remedy)
         if _is_other_directory_below(mount, earlier):
             return _Objection(f"covers only a part of {earlier.target}", remedy)
-        if mount.subpath and slot == 1 and not subpaths.has_files(plan, new, mount.subpath):
+        if mount.subpath and slot == 1 and not paths.has_files(plan, new, mount.subpath):
             return _Objection(f"has no files in its subpath {mount.subpath}", remedy)
         return None if plan.has_data(new) else _Objection("is empty", remedy)
 
@@ -280,23 +279,6 @@ def _describe_remedy(plan: Plan, earlier: RecordedMount, mount: RecordedMount) -
     if plan.request.is_rollback or not is_named_by_file:
         return copies.advise_keeping_mount(plan, earlier)
     return f"To keep the data, give the volume name: {copies.quote_for_yaml(earlier.place)} in the file"
-
-
-def _note_volumes_above_data(plan: Plan, service: Planned) -> None:
-    if service.before is None:
-        return
-    present = MountIndex(records.mounts_of(service.before.spec))
-    added = MountIndex(mount for mount in service.mounts if mount.is_anonymous and present.at(mount.target) != mount)
-    for earlier in service.record.mounts:
-        old = name_for_slot(earlier.place, 1)
-        above = added.find_above(earlier.target)
-        if above is not None and plan.has_data(old) and present.with_place(earlier.place) is not None:
-            plan.warn(
-                service,
-                f"gets an empty volume at {above.target}, above its data in {describe_place(old)}. If "
-                "the new image keeps "
-                f"its files there, it starts without that data",
-            )
 
 
 def _note_undone_changes(plan: Plan) -> None:

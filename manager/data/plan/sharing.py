@@ -4,9 +4,10 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
+from api.rules.volumes.datamounts import is_data
 from api.types.dataplan import Handover, RefusalCode
 from api.types.datarecords import Grant
-from api.types.labels import SCHEDULE, STACK_LABEL
+from api.types.labels import SCHEDULE
 from api.types.mountsharing import places_overlap
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
@@ -113,8 +114,7 @@ class _Meeting:
         if after is None and name not in request.removed:
             # A grant may be from a file in which only one of them had replicas.
             if is_new or (self._meets and not self._is_granted):
-                text = f"{name} is not in the file, and still writes to {self._where}"
-                self._refuse(f"{text}. Deploy with --prune, or run docker service rm {name}")
+                self._refuse_leftover(self._where)
         elif after is None or not self._keeps_writing(after, shared):
             if is_new or after is None:
                 self._hand_over(after)
@@ -139,9 +139,12 @@ class _Meeting:
         """One of the two directories contains the other."""
         if self._name in self._plan.request.removed:
             self._hand_over(None)
-        elif self._name in self._plan.request.leaving:
-            text = f"may write to the same files as {self._name}, which is not in the file and still writes to"
-            self._plan.warn(self._service, f"{text} {describe_place(self._theirs.name)}")
+        elif self._name in self._plan.request.leaving and self._meets:
+            self._refuse_leftover(describe_place(self._theirs.name))
+
+    def _refuse_leftover(self, where: str) -> None:
+        text = f"{self._name} is not in the file, and still writes to {where}"
+        self._refuse(f"{text}. Deploy with --prune, or run docker service rm {self._name}")
 
     def _keeps_writing(self, spec: ServiceSpec, shared: set[str]) -> bool:
         replicas = replicas_of(spec, replicas_of(self._other.spec))
@@ -159,38 +162,24 @@ class _Meeting:
     def _judge_stranger(self) -> bool:
         """For a service of another stack, or of a profile that is not enabled. Returns whether both may write."""
         service, name, stack = self._service, self._name, records.stack_of(self._other.spec)
-        text = f"writes to {self._where}, which {name} uses too"
-        request = self._plan.request
-        is_guarded = self._place.is_guarded or self._theirs.is_guarded
-        # A job ends by itself. A rollback may return to sharing that no record has any more, unless a label forbids it.
-        is_exempt = service.spec.mode.is_job or SCHEDULE in service.spec.labels
-        is_exempt |= request.is_restore or (request.is_rollback and not is_guarded)
-        # Scaling stores no grant, so two services of one stack would be the fault `two-writers`, whoever owns the data.
-        is_fault = bool(request.counts) and stack != "" and stack == records.stack_of(service.spec)
-        if is_exempt or not (is_fault or self._is_one_owners()):
-            if self._meets:
-                self._plan.warn(service, f"{text}. Two servers on the same files corrupt a database")
+        request, place = self._plan.request, self._place
+        if request.is_restore or (place.is_local and not is_data(place.mount, service.record.ignored_paths)):
             return True
         if self._meets:
-            way_out = f"To replace that service, first run docker service rm {name}"
-            if stack not in ("", records.stack_of(service.spec)):
-                way_out = f"To update that service, use the stack name {stack}. {way_out}"
-                way_out = f"For data of its own, mount another path, or a volume without a fixed name. {way_out}"
-            consent = f'If both may write at once, give this service the label {SHARE_LABEL}: "true" in the file'
+            consent = f'give this service the label {SHARE_LABEL}: "true" in the file'
             if request.is_rollback or request.counts:  # these have no file
-                consent = f"If both may write at once, run docker service update --label-add {SHARE_LABEL}=true {name}"
-            self._refuse(f"{text}. {way_out}. {consent}")
+                consent = f"run docker service update --label-add {SHARE_LABEL}=true {name}"
+            remedies = [f"If it only reads {place.target}, mount that with :ro"]
+            if stack not in ("", records.stack_of(service.spec)):
+                remedies.append("For data of its own, mount another path, or a volume without a fixed name")
+                remedies.append(f"To update that service, use the stack name {stack}")
+            remedies.append(f"To replace that service, first run docker service rm {name}")
+            remedies.append(f"If both may write at once, {consent}")
+            self._refuse(f"writes to {self._where}, which {name} uses too", *remedies)
         return False
 
-    def _is_one_owners(self) -> bool:
-        """An absolute path and an `external` volume belong to no stack, unless a label guards them."""
-        if self._place.is_guarded or self._theirs.is_guarded or self._place.name in self._service.given.project_paths:
-            return True
-        options = [place.mount.volume_options for place in (self._place, self._theirs)]
-        return not is_path(self._place.name) and all(option and STACK_LABEL in option.labels for option in options)
-
-    def _refuse(self, text: str) -> None:
-        self._plan.refuse(self._service, RefusalCode.SECOND_WRITER, text)
+    def _refuse(self, text: str, *remedies: str) -> None:
+        self._plan.refuse(self._service, RefusalCode.SECOND_WRITER, text, *remedies)
 
 
 def _stopped_owners(plan: Plan) -> dict[str, list[tuple[Service, Place]]]:

@@ -162,15 +162,15 @@ class Plan:
         old, new = earlier.task_template.container_spec, spec.task_template.container_spec
         return (old.command, old.args) == (new.command, new.args)
 
-    def is_unguarded_build(self, name: str, spec: ServiceSpec) -> bool:
-        """Return whether Shoal builds the images of the spec and of the service `name`, which has no guarded data.
+    def is_unlabelled_build(self, name: str, spec: ServiceSpec) -> bool:
+        """Return whether Shoal builds the images of the spec and of the service `name`, which has no labelled data.
 
         Such services are usually parts of one application, which differ in their commands.
         """
         earlier = self.earlier_spec(name)
         if earlier is None or records.image_of(earlier) or records.image_of(spec):
             return False
-        return not any(place.is_guarded for place in places_of(earlier))
+        return not any(place.is_labelled for place in places_of(earlier))
 
     def earlier_spec(self, name: str) -> ServiceSpec | None:
         """Return the spec of a present service, or else the one that the last deployment had for it."""
@@ -278,7 +278,7 @@ class Plan:
         The image or the path alone is not enough, because a backup tool may have either.
         """
         return any(
-            self.has_same_command(name, user.spec) or self.is_unguarded_build(name, user.spec)
+            self.has_same_command(name, user.spec) or self.is_unlabelled_build(name, user.spec)
             for user, target in self._new_users.get(name_for_slot(mount.place, 1), ())
             if target == mount.target and self.has_same_image(name, user.spec)
         )
@@ -330,9 +330,9 @@ class Plan:
         if is_standing:
             self.result.standing.append(self.result.warnings[-1])
 
-    def refuse(self, service: Planned, code: RefusalCode, text: str) -> None:
+    def refuse(self, service: Planned, code: RefusalCode, text: str, *remedies: str) -> None:
         """No flag allows this."""
-        self.result.refusals.append(Refusal(code=code, text=f"{service.name}: {text}"))
+        self.result.refusals.append(Refusal(code=code, text=". ".join([f"{service.name}: {text}", *remedies])))
 
     def is_named(self, places: Iterable[str]) -> bool:
         """Return whether a flag allows a change of one of these places."""

@@ -220,3 +220,18 @@ def test_a_rename_to_an_image_that_does_not_exist_removes_nothing(project, empty
     write_file(project, pg={"volumes": ["data:/data"], "image": f"{empty_registry}/app:typo"})
     assert "replaces absent_db, but no node can get" in project.deploy("--prune", "absent", status=1)
     assert containers(project, "absent_db") == before
+
+
+def test_a_task_does_not_start_without_the_directory_that_had_its_files(project):
+    data = project.directory / "data"
+    write_file(project, db={"volumes": ["./data:/data"], "deploy": {"restart_policy": {"delay": "100ms"}}})
+    project.deploy("lost")
+    project.run("lost_db", "--", "touch", "/data/row")
+    project.command("restart", "lost_db")
+    data.rename(project.directory / "elsewhere")
+    project.docker("kill", *containers(project, "lost_db"))
+    flag = f"--allow-empty-volumes={data}"
+    until(lambda: flag in project.command("alerts"), what="the fault")
+    assert not data.exists()
+    project.deploy("lost", flag)
+    assert containers(project, "lost_db")

@@ -96,7 +96,7 @@ def test_replicas_that_scaling_puts_on_other_copies_of_a_volume_are_reported(swa
     assert "a replica on another node starts empty" in swarm.control.warnings(swarm.service("web").spec)[0]
     assert "write to different copies" in reported(swarm)[0].what
     record_deployment(swarm, "web")
-    assert not reported(swarm)
+    assert reported(swarm), "a count in the file does not say that the data may be split"
 
 
 def test_the_workers_of_a_web_application_share_its_directory(swarm):
@@ -108,7 +108,7 @@ def test_the_workers_of_a_web_application_share_its_directory(swarm):
     swarm.create(spec_of(STACK, name="site", mount=DIRECTORY, constraint=ON_N1))
     record_deployment(swarm, "web", "site")
     swarm.update(with_replicas, 2)
-    assert not reported(swarm)
+    assert [problem.severity for problem in reported(swarm)] == ["warning"], "only the label ends it"
 
 
 def test_the_deployment_of_another_service_leaves_the_fault_open(swarm):

@@ -146,10 +146,11 @@ async def what_a_second_replica_has_written_stays_a_fault(user):
     world = user.world
     await _deploy(user, DB)
     first = _database(world).host
-    assert "pass --allow-empty-volumes=shop_data" in await _shoal(world, "scale", "shop_db=2", status=1)
+    assert "A database needs one replica" in await _shoal(world, "scale", "shop_db=2", status=1)
     assert _database(world).host is first
     user.scaled = True
-    await _shoal(world, "scale", "shop_db=2", "--allow-empty-volumes=shop_data")
+    await world.docker("service", "scale", "--detach", "shop_db=2")
+    await world.until_quiet()
     (second,) = [container.host for container in world.containers(DB.full_name) if container.host is not first]
     await _shoal(world, "scale", "shop_db=1")
     await world.sleep(90)

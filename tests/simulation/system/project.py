@@ -171,7 +171,9 @@ class Service:
             labels["shoal.volumes"] = "replicated"
         if self.works_alone:
             labels["shoal.min-available"] = "1"
-        if self.shares_volumes:
+        # A user declares that the replicas of an app share their files, as the refusal says.
+        has_common_files = self.role in ("web", "worker") and (self.volume or self.uploads)
+        if self.shares_volumes or (has_common_files and (self.replicas or 1) > 1):
             labels["shoal.share-volumes"] = "true"
         if self.exclusive:
             labels["shoal.exclusive"] = "true"

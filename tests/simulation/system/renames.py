@@ -240,7 +240,8 @@ async def recovery_chooses_the_replica_that_exists(user):
     world, database = user.world, replace(_db("db"), moves=True, backed_up=True)
     await _deploy(user, _web("web"), database)
     for count in (2, 1):
-        assert (await world.shoal("scale", f"{database.full_name}={count}", "--allow-empty-volumes")).status == 0
+        await world.docker("service", "scale", "--detach", f"{database.full_name}={count}")
+        await world.until_quiet()
         await world.sleep(10)
         await user.back_up(database)
     database = replace(database, name="pg")

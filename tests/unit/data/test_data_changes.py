@@ -26,7 +26,7 @@ def check(services, *volumes, before=None, rollback=False, **facts):
     found = plan(stack, OLD, *volumes, before=before, **facts)
     # The placement has its own tests.
     risks = [text for text in texts(found) if "would mount" in text]
-    return Findings(risks, [text for text in found.warnings if "each node has its own" not in text])
+    return Findings(risks, found.warnings)
 
 
 @pytest.mark.parametrize("key", ["db", "pg"])
@@ -39,12 +39,12 @@ def test_a_renamed_volume_is_refused_whatever_else_changes(key, target) -> None:
 
 
 def test_a_path_is_not_dropped_for_an_empty_volume_at_another_one() -> None:
-    (risk,) = check({"db": at("new", "/var/cache")}).risks
-    assert "its data at /data is in volume old, but it would mount volume new at /var/cache instead" in risk
+    (risk,) = texts(plan({"db": at("new", "/var/cache")}, OLD, before={"db": at("old")}))
+    assert "its data at /data is in volume old, but that path would have no mount" in risk
     (filled,) = texts(plan({"db": at("new", "/var/cache")}, OLD, NEW, before={"db": at("old")}))
     assert "that path would have no mount" in filled, "the files of a cache are no copy"
-    assert check({"pg": at("new", "/var/cache", image="other")}) == ([], [])
-    assert check({"db": at("new", "/var/cache"), "pg": at("old")}) == ([], []), "another service continues the data"
+    for services in ({"pg": at("new", "/var/cache", image="other")}, {"db": at("new", "/var/cache"), "pg": at("old")}):
+        assert not texts(plan(services, OLD, before={"db": at("old")})), "no program looks for the data in vain"
 
 
 @pytest.mark.parametrize("is_rollback", [False, True])
@@ -150,13 +150,14 @@ def test_a_named_volume_allows_no_other_change() -> None:
     assert [refusal.place for refusal in found.refusals] == ["typo"]
 
 
-def test_a_volume_of_the_image_above_the_data_gets_a_warning() -> None:
+def test_a_volume_of_the_image_above_the_data_is_refused() -> None:
     service = at("old", "/var/lib/pg/data")
     above = {"type": "volume", "source": "pg-1", "target": "/var/lib/pg", "volume": {"labels": {ANONYMOUS_LABEL: "/"}}}
     after = {"db": service | {"volumes": [*service["volumes"], above]}}
-    (warning,) = check(after, before={"db": service}).warnings
-    assert "gets an empty volume at /var/lib/pg, above its data in volume old" in warning
-    assert check(after, before=after) == ([], [])
+    (refusal,) = plan(after, OLD, before={"db": service}).refusals
+    assert "the image may keep its files in a new volume at /var/lib/pg" in refusal.text
+    assert not plan(after, OLD, before={"db": service}, allow_empty_volumes=[refusal.place]).refusals
+    assert not plan(after, OLD, before=after).refusals
 
 
 @pytest.mark.parametrize("key", ["db", "pg"])
@@ -175,8 +176,10 @@ def test_a_rollback_returns_to_the_directory_of_a_release() -> None:
 
 
 def test_a_rollback_says_which_mount_it_drops() -> None:
-    warning = "s_db: no longer writes to volume old, which keeps the data of /data"
-    assert check({"db": mounting()}, rollback=True) == ([], [warning])
+    stack = stack_of({"db": mounting()})
+    stack.is_rollback = True
+    found = plan(stack, OLD, before={"db": at("old")})
+    assert (found.refusals, found.lines) == ([], ["unmount /data of s_db; volume old keeps its files"])
 
 
 @pytest.mark.parametrize("source", ["bound", "/srv/link"])

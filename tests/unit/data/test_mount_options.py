@@ -108,9 +108,9 @@ def test_the_nodes_are_asked_about_the_subpath_that_a_service_gives_up():
     assert survey.places_to_survey(deployed(within("pg")).view, "s", request)[1] == ["data/pg"]
 
 
-def test_a_subpath_may_be_added_at_another_path_or_keep_the_files_at_their_paths():
+def test_a_subpath_may_be_added_at_another_path():
     swarm = deployed(at("data"))
-    assert not plan_for(swarm, within("pg", target="/data/pg"), DATA).refusals
+    assert plan_for(swarm, within("pg", target="/data/pg"), DATA).refusals, "/data would lose its other files"
     both = at("data")
     both["volumes"] += within("logs", target="/logs")["volumes"]
     assert not plan_for(swarm, both, DATA).refusals
@@ -147,5 +147,8 @@ def test_a_new_mount_may_hide_files_on_a_node_that_has_not_responded():
     nested = at("data")
     nested["volumes"] += at("inner", "/data/inner")["volumes"]
     swarm = deployed(at("data"))
-    assert any("may hide files" in text for text in texts(plan_for(swarm, nested, DATA, silent=["w1"])))
+    assert any(
+        "inner of volume data, whose node did not" in text
+        for text in texts(plan_for(swarm, nested, DATA, silent=["w1"]))
+    )
     assert not plan_for(swarm, nested, DATA, silent=["w2"]).refusals

@@ -47,11 +47,11 @@ def refusals(swarm, sources, *copies, name="db", is_rollback=False, **options):
 @pytest.mark.parametrize("wrong_path", ["/pg", "/typo"])
 def test_correcting_a_mount_path_does_not_leave_the_rows_in_the_volume_of_the_image(wrong_path, name):
     swarm = deployed({wrong_path: "data", "/pg/data": "auto"})
-    copies = filled("data", "auto")
-    (refusal,) = refusals(swarm, {"/pg/data": "data"}, *copies, name=name)
+    (refusal,) = refusals(swarm, {"/pg/data": "data"}, copy("data", "w1", empty=True), copy("auto", "w1"), name=name)
     assert "is in volume auto, but it would mount volume data" in refusal.text
     assert "mount an external volume with name: auto at /pg/data" in refusal.text
-    assert not refusals(swarm, {"/pg/data": "data"}, copy("data", "w1"), copy("auto", "w1", empty=True), name=name)
+    empty = [copy(volume, "w1", empty=True) for volume in ("data", "auto")]
+    assert not refusals(swarm, {"/pg/data": "data"}, *empty, name=name)
 
 
 def test_a_renamed_service_does_not_leave_its_path_to_the_volume_of_the_image():
@@ -69,8 +69,9 @@ def test_correcting_a_mount_path_by_a_docker_command_is_a_fault():
     assert [(old.place, new.place) for old, new in records.unaccepted_changes(after)] == [("auto", "data")]
 
 
-def test_a_volume_may_move_to_a_path_without_data():
-    assert not refusals(deployed({"/a": "one", "/b": "two"}), {"/c": "one", "/b": "two"}, *filled("one", "two"))
+def test_the_other_mounts_of_a_service_do_not_excuse_a_mistyped_target():
+    found = refusals(deployed({"/a": "one", "/b": "two"}), {"/c": "one", "/b": "two"}, *filled("one", "two"))
+    assert [refusal.place for refusal in found] == ["one"]
 
 
 def test_a_volume_that_another_service_has_filled_is_not_the_choice_of_the_user():
@@ -121,7 +122,7 @@ def test_a_new_mount_does_not_hide_files_of_the_volume_around_it():
     swarm = deployed({"/pg": "data"})
     nested = {"/pg": "data", "/pg/17/main": "main"}
     (refusal,) = refusals(swarm, nested, *filled("data", "data/17/main"))
-    assert "its files at /pg/17/main are in volume data, but it would mount volume main over them" in refusal.text
+    assert "the subdirectory 17/main of volume data, but that path would be in volume main" in refusal.text
     assert not refusals(swarm, nested, *filled("data"))
 
 
@@ -154,7 +155,7 @@ def test_a_config_may_replace_a_mounted_file_while_a_volume_is_added(target, is_
 def test_a_rename_does_not_hide_a_change_of_volume_and_path():
     swarm = deployed({"/d": "data"})
     (refusal,) = refusals(swarm, {"/e": "new"}, *filled("data"), name="pg")
-    assert "its data at /d is in volume data, but it would mount volume new at /e instead" in refusal.text
+    assert "its data at /d is in volume data, but that path would have no mount" in refusal.text
     other_program = stack_of({"pg": mounts({"/e": "new"}, image="other")})
     assert not swarm.admit(other_program, *filled("data")).plan.refusals
 
@@ -192,13 +193,15 @@ def test_a_name_for_the_anonymous_volume_of_an_earlier_release_hides_nothing_new
 def test_a_dropped_mount_does_not_uncover_an_empty_directory_of_the_volume_around_it():
     swarm = deployed({"/pg": "data", "/pg/data": "auto"})
     (refusal,) = refusals(swarm, {"/pg": "data"}, *filled("data", "auto"))
-    assert "it would get an empty directory of volume data" in refusal.text
+    assert "that path would be in the subdirectory data of volume data" in refusal.text
     assert not refusals(swarm, {"/pg": "data"}, *filled("data", "auto", "data/data")), "the user has moved the files"
 
 
 def test_a_node_looks_for_files_only_within_the_volume(tmp_path):
-    for path in ("volume/full/file", "volume/empty", "outside/file"):
+    for path in ("volume/full/below", "volume/empty/below", "outside"):
         (tmp_path / path).mkdir(parents=True)
+    for path in ("volume/full/below/file", "outside/file"):
+        (tmp_path / path).touch()
     (tmp_path / "volume/link").symlink_to(tmp_path / "outside")
     paths = ["full", "empty", "missing", "link", "../outside"]
     assert [path for path in paths if has_files_at(tmp_path / "volume", path)] == ["full"]
@@ -238,6 +241,16 @@ def test_undoing_a_failed_deployment_says_where_its_writes_stay():
     assert "s_db: what the failed version has written stays in volume new" in plan.warnings
 
 
+@pytest.mark.parametrize("has_run", [False, True])
+def test_a_mount_that_only_a_failed_version_had_is_forgotten(has_run):
+    swarm, newer = deployed({"/data": "data"}), stack_of({"db": mounts({"/data": "data", "/new": "first"})})
+    before = replace(swarm.view.service_named("s_db"), data=swarm.admit(newer, *filled("data")).records["s_db"])
+    updated = records.admit_service(swarm.view, before, replace(before, spec=specs_of(newer)[0]), "")
+    swarm.run(updated.spec if has_run else before.spec, ["w1"], updated.data)
+    swarm.put(records.settle_after_update(swarm.view, swarm.view.service_named("s_db"), has_run=has_run))
+    assert bool(refusals(swarm, {"/data": "data", "/new": "second"}, *filled("data", "first"))) == has_run
+
+
 def calls_for(count):
     """The number of function calls with which a service with so many volumes is deployed, and then changed twice."""
     files = [{f"/{path}{number}": f"{name}{number}" for number in range(count)} for path, name in ("av", "aw", "bx")]
@@ -269,14 +282,13 @@ def test_the_work_for_a_service_grows_only_with_the_number_of_its_volumes():
 
 
 @pytest.mark.parametrize("name", ["db", "pg"])
-@pytest.mark.parametrize("target", ["/pg", "/pg/data/17"])
-def test_a_volume_with_files_does_not_move_to_a_parent_or_child_directory(target, name):
+@pytest.mark.parametrize("target", ["/pg", "/pg/data/17", "/postgres/data"])
+def test_a_volume_with_files_does_not_move_to_another_path(target, name):
     swarm, moved, rows = deployed({"/pg/data": "data"}), {target: "data"}, copy("data", "w1")
     assert [refusal.place for refusal in refusals(swarm, moved, rows, name=name)] == ["data"], "the files shift"
     assert not refusals(swarm, moved, rows, name=name, allow_empty_volumes=["data"])
     assert not refusals(swarm, moved, rows, name=name, is_rollback=True)
     assert not refusals(swarm, moved, copy("data", "w1", empty=True), name=name)
-    assert not refusals(swarm, {"/srv": "data"}, rows, name=name), "a new image may look there"
     swarm.deploy({name: mounts(moved)}, rows, allow_empty_volumes=["data"])
     assert not refusals(swarm, moved, rows, name=name), "the file is unchanged"
 
@@ -286,7 +298,7 @@ def test_a_mount_with_files_is_not_dropped(others):
     swarm, copies = deployed({"/pg/data": "data"}), filled("data", "/srv/config")
     assert [refusal.place for refusal in refusals(swarm, others, *copies)] == ["data"], "the mount is dropped"
     assert not refusals(swarm, others, *copies, allow_empty_volumes=["data"])
-    assert not refusals(swarm, others, *copies, is_rollback=True)
+    assert bool(refusals(swarm, others, *copies, is_rollback=True)) == bool(others), "it may take them for its data"
     assert not refusals(swarm, others, copy("data", "w1", empty=True), copies[1])
     swarm.deploy({"db": mounts(others)}, *copies, allow_empty_volumes=["data"])
     assert not refusals(swarm, others, *copies), "the file is unchanged"
@@ -325,7 +337,11 @@ def test_data_does_not_leave_one_of_its_two_paths():
     assert not refusals(swarm, {"/backup": "data"}, rows), "the file is unchanged"
 
 
-@pytest.mark.parametrize(("name", "is_refused"), [("nginx.conf", False), ("app.db", True)])
-def test_a_configuration_file_may_be_dropped(name, is_refused):
-    swarm = deployed({f"/etc/{name}": f"/srv/{name}"})
-    assert bool(refusals(swarm, {}, *filled(f"/srv/{name}"))) == is_refused
+@pytest.mark.parametrize(
+    ("source", "is_refused"), [("/p/tracked.conf", False), ("/var/log/app", False), ("/p/users.yaml", True)]
+)
+def test_what_is_no_data_may_be_dropped(source, is_refused):
+    swarm = deployed({"/mounted": source})
+    service = swarm.view.service_named("s_db")
+    swarm.put(replace(service, data=replace(service.data, ignored_paths=["/p/tracked.conf"])))
+    assert bool(refusals(swarm, {}, *filled(source))) == is_refused

@@ -41,6 +41,9 @@ def test_a_new_service_goes_to_its_volume() -> None:
     assert placed({"db": mounting("v{{.Task.Slot}}")}, copy("v1", "w2")) == {"s_db": "w2"}
 
 
+CACHE = {"shoal.disposable": "true"}
+
+
 def test_data_on_several_nodes_is_refused_until_a_constraint_chooses() -> None:
     copies = (copy("v", "m1"), copy("v", "w1"))
     assert placed({"db": mounting("v")}, *copies) == ["s_db: volume v is on m1 and w1"]
@@ -49,7 +52,7 @@ def test_data_on_several_nodes_is_refused_until_a_constraint_chooses() -> None:
     assert set(placed({"db": mounting("a", "b")}, copy("a", "w1"), copy("b", "w2"))) == {
         "s_db: volume a is on w1, volume b is on w2"
     }
-    assert placed({"db": mounting("v", replicas=3)}, *copies, copy("v", "w2")) == {}
+    assert placed({"db": mounting("v", replicas=3, labels=CACHE)}, *copies, copy("v", "w2")) == {}
 
 
 def test_data_that_a_service_cannot_reach_is_refused() -> None:
@@ -126,11 +129,9 @@ def test_a_service_goes_to_the_node_on_which_its_directory_has_data() -> None:
 
 def test_new_replicas_do_not_start_on_empty_volumes_of_other_nodes() -> None:
     data, running = copy("v", "w1", "s_db.1"), {"before": {"db": mounting("v")}, "homes": {"s_db": {"w1"}}}
-    refusal = "s_db: volume v is on w1, and new replicas may run on other nodes"
-    assert placed({"db": mounting("v", replicas=3)}, data, **running) == [refusal]
-    assert placed({"db": mounting("v", replicas=3, on="node.hostname==w1")}, data, **running) == {}
-    (warning,) = stacks.plan({"db": mounting("v", replicas=2)}).warnings
-    assert warning.startswith("s_db: each node has its own volume v.")
+    (refusal,) = placed({"db": mounting("v", replicas=3)}, data, **running)
+    assert refusal.startswith("s_db: several replicas would write to volume v")
+    assert placed({"db": mounting("v", replicas=3, labels=CACHE)}, data, **running) == {}
 
 
 def test_a_reader_runs_where_the_files_are() -> None:
@@ -283,10 +284,10 @@ def test_a_renamed_service_takes_over_the_copies_of_its_slots(exists) -> None:
     copies = owned("w1", "s_db.2", used=exists), owned("w2", "s_db.1", used=exists)
     before = {"db": mounting("v")} if exists else None
     assert placed({"pg": mounting("v")}, *copies, before=before) == {"s_pg": "w2"}
-    assert placed({"pg": mounting("v", replicas=2)}, *copies, before=before) == {}
+    assert placed({"pg": mounting("v", replicas=2, labels=CACHE)}, *copies, before=before) == {}
     assert placed({"pg": mounting("v", on="node.hostname==w1")}, *copies, before=before) == {}
     rivals = owned("w1", "s_other.1", used=False), owned("w2", "s_db.1", used=False)
-    assert placed({"pg": mounting("v", replicas=2)}, *rivals) == ["s_pg: volume v is on w1 and w2"]
+    assert placed({"pg": mounting("v", replicas=2, labels=CACHE)}, *rivals) == ["s_pg: volume v is on w1 and w2"]
 
 
 def test_the_advice_fits_the_refusal() -> None:
@@ -332,7 +333,7 @@ def test_the_scheduler_chooses_among_the_nodes_that_a_constraint_allows() -> Non
 
 
 def test_the_location_of_a_constrained_service_lets_replicas_spread() -> None:
-    spread = app_on("node.role==worker", replicas=3)
+    spread = app_on("node.role==worker", replicas=3, labels=CACHE)
     assert placed(spread) == placed(spread, before=spread, homes={"s_app": {"w1", "w2"}}) == {}
     locations, _ = plan(first := stack_of(app_on("node.hostname==w1")))
     again, risks = plan(stack_of(spread), before=first, homes={"s_app": {"w1"}}, locations=locations)

@@ -16,6 +16,7 @@ from manager.volumes import leftbehind
 from tests.unit.data.stacks import Swarm, at, copy, specs_of, stack_of, texts
 
 MOVE, BACKUP = {"shoal.volumes": "move"}, {"shoal.backup": "@daily"}
+SHARED, CACHE = {SHARE_LABEL: "true"}, {"shoal.disposable": "true"}
 ON_W1 = "node.hostname==w1"
 ROWS = copy("v", "w1", "s_db.1")
 
@@ -35,11 +36,22 @@ def scale(swarm, count, *copies, **options):
     return admit(swarm.view, Survey(copies or [ROWS]), "s", request).plan
 
 
-@pytest.mark.parametrize("labels", [MOVE, BACKUP, {"shoal.exclusive": "true"}], ids=["move", "backup", "exclusive"])
-def test_a_guarded_volume_gets_no_second_writer(labels):
-    swarm = running(at("v", on=ON_W1, labels=labels))
-    two = at("v", on=ON_W1, labels=labels, replicas=2)
+def from_last_release(service, homes):
+    """As a release has left it that needed no label for several replicas."""
+    swarm = Swarm()
+    swarm.run(*specs_of({"db": service}), homes)
+    return swarm
+
+
+@pytest.mark.parametrize("source", ["v", "/srv/v"])
+@pytest.mark.parametrize("on", ["", ON_W1])
+@pytest.mark.parametrize("labels", [{}, BACKUP, {"shoal.exclusive": "true"}, {"shoal.http.host": "shop.example.com"}])
+def test_data_gets_no_second_writer_without_the_label(labels, on, source):
+    swarm = running(at(source, on=on, labels=labels))
+    two = at(source, on=on, labels=labels, replicas=2)
     for plan in (
+        deploy(Swarm(), two),
+        deploy(swarm, at(source, on=on, labels=labels | {"shoal.scale": "1-4"})),
         deploy(swarm, two),
         deploy(swarm, two, name="pg"),
         deploy(swarm, two, allow_empty=True),
@@ -47,7 +59,28 @@ def test_a_guarded_volume_gets_no_second_writer(labels):
     ):
         assert [refusal.code for refusal in plan.refusals] == [RefusalCode.SECOND_WRITER]
         assert not any(SHARE_LABEL in placement.labels for placement in plan.placements.values())
-    assert not deploy(swarm, at("v", on=ON_W1, labels=labels | {SHARE_LABEL: "true"}, replicas=2)).refusals
+        assert plan.refusals[0].text.split(". ")[2] == "If it only reads /data, mount that with :ro"
+    shared = at(source, on=on, labels=labels | SHARED, replicas=2)
+    assert not deploy(swarm, shared, copy(source, "w1", "s_db.1")).refusals
+
+
+def test_replicas_that_share_data_need_room_on_one_node():
+    service = at("v", labels=SHARED, replicas=2)
+    service["deploy"]["placement"]["max_replicas_per_node"] = 1
+    assert "Remove max_replicas_per_node" in texts(deploy(Swarm(), service))[0]
+
+
+@pytest.mark.parametrize("homes", [["w1", "w1"], ["w1", "w2"]], ids=["shared", "split"])
+def test_the_replicas_of_an_earlier_release_keep_running_and_are_a_warning(homes):
+    swarm, copies = from_last_release(at("v", replicas=2), homes), [copy("v", node, "s_db.1") for node in set(homes)]
+    unchanged = deploy(swarm, at("v", replicas=2), *copies)
+    assert (unchanged.refusals, unchanged.warnings) == ([], [])
+    assert [(problem.key.split("/")[0], problem.severity) for problem in data_problems(swarm.view)] == [
+        ("two-writers", "warning")
+    ]
+    assert texts(deploy(swarm, at("v", replicas=3), *copies), RefusalCode.SECOND_WRITER)
+    assert texts(scale(swarm, 3, *copies), RefusalCode.SECOND_WRITER)
+    assert not list(data_problems(from_last_release(at("v", replicas=2, labels=CACHE), homes).view))
 
 
 @pytest.mark.parametrize("is_from_file", [True, False])
@@ -67,7 +100,6 @@ def test_a_rename_at_scale_0_does_not_make_the_data_new():
     assert texts(scale(swarm, 2), RefusalCode.SECOND_WRITER)
     assert texts(deploy(swarm, at("v", on=ON_W1, labels=MOVE, replicas=2)), RefusalCode.SECOND_WRITER)
     assert not scale(swarm, 1).refusals
-    assert not deploy(swarm, at("v", on=ON_W1, labels=MOVE, replicas=2), replace(ROWS, empty=True)).refusals
 
 
 def test_a_rollback_does_not_bring_back_the_label_of_an_earlier_release_as_consent():
@@ -93,10 +125,9 @@ SINGLE = at("v", on=ON_W1)
 FILES = {
     "a pinned database": ({"db": SINGLE}, True),
     "a directory": ({"db": at("/srv/db", on=ON_W1)}, True),
-    "a web application": ({"db": at("v", on=ON_W1, labels={"shoal.http.host": "shop.example.com"})}, False),
+    "a web application": ({"db": at("v", on=ON_W1, labels={"shoal.http.host": "shop.example.com"})}, True),
     "the label": ({"db": at("v", on=ON_W1, labels={SHARE_LABEL: "true"})}, False),
-    "a count in the file": ({"db": at("v", on=ON_W1, replicas=2)}, False),
-    "shared in the file": ({"db": SINGLE, "web": SINGLE}, False),
+    "shared in the file": ({"db": SINGLE, "web": SINGLE}, True),
 }
 
 
@@ -113,7 +144,7 @@ def test_scaling_refuses_what_would_be_two_writers(services, is_fault):
 
 @pytest.mark.parametrize(
     ("service", "is_refused"),
-    [(SINGLE, True), (at("v", on=ON_W1, replicas=2), False), (at("v", on=ON_W1, labels={SHARE_LABEL: "true"}), False)],
+    [(SINGLE, True), (at("v", on=ON_W1, replicas=2), True), (at("v", on=ON_W1, labels={SHARE_LABEL: "true"}), False)],
     ids=["one writer", "created with two", "the label"],
 )
 def test_scaling_gives_no_second_writer_to_a_service_of_a_docker_command(service, is_refused):
@@ -125,76 +156,26 @@ def test_scaling_gives_no_second_writer_to_a_service_of_a_docker_command(service
     assert bool(texts(scale(swarm, 3), RefusalCode.SECOND_WRITER)) == is_refused
 
 
-def test_more_replicas_than_nodes_would_share_one():
-    swarm = running(at("v"))
-    assert not scale(swarm, 3, allow_empty=True).refusals
-    assert texts(scale(swarm, 4, allow_empty=True), RefusalCode.SECOND_WRITER)
-
-
 @pytest.mark.parametrize(("paths", "is_refused"), [("true", False), ("/data", False), ("/cache", True)])
 def test_a_new_replica_may_start_without_disposable_data(paths, is_refused):
     assert bool(scale(running(at("v", labels={"shoal.disposable": paths})), 3).refusals) == is_refused
 
 
-def test_a_guarded_directory_gets_no_second_writer():
-    labels = BACKUP | {"shoal.backup.binds": "/data"}
-    swarm = running(at("/srv/db", on=ON_W1, labels=labels))
-    assert texts(
-        deploy(swarm, at("/srv/db", on=ON_W1, labels=labels, replicas=2), copy("/srv/db", "w1")),
-        RefusalCode.SECOND_WRITER,
-    )
-
-
-@pytest.mark.parametrize("labels", [{}, BACKUP | {"shoal.http.host": "shop.example.com"}], ids=["no guard", "https"])
-def test_other_replicas_share_a_node_as_under_compose(labels):
-    swarm = running(at("v", on=ON_W1, labels=labels))
-    assert not deploy(swarm, at("v", on=ON_W1, labels=labels, replicas=2)).refusals
-
-
-def test_replicas_that_share_today_may_get_more():
-    swarm = running(at("v", on=ON_W1, labels=MOVE, replicas=2), homes=["w1", "w1"])
-    plan = deploy(swarm, at("v", on=ON_W1, labels=MOVE, replicas=3))
-    assert not plan.refusals
-    assert SHARE_LABEL not in plan.placements["s_db"].labels
-    assert not scale(swarm, 3).refusals
-
-
 def test_a_file_that_stops_the_service_keeps_its_count():
-    swarm = running(at("v", on=ON_W1, labels=MOVE, replicas=2), homes=["w1", "w1"])
+    swarm = from_last_release(at("v", on=ON_W1, labels=MOVE, replicas=2), ["w1", "w1"])
     stopped = stack_of({"db": at("v", on=ON_W1, labels=MOVE, replicas=0)})
     assert swarm.admit(stopped, ROWS).records["s_db"].replicas == 2
-
-
-def test_the_label_of_an_earlier_release_stays_only_for_replicas_that_share_today():
-    labelled = MOVE | {SHARE_LABEL: "true"}
-    two = at("v", on=ON_W1, labels=MOVE, replicas=2)
-    sharing = running(at("v", on=ON_W1, labels=labelled, replicas=2), homes=["w1", "w1"])
-    assert deploy(sharing, two).placements["s_db"].labels[SHARE_LABEL] == "true"
-    assert SHARE_LABEL not in deploy(sharing, at("v", on=ON_W1, labels=MOVE)).placements["s_db"].labels
-    assert deploy(running(at("v", on=ON_W1, labels=labelled)), two).refusals
-
-
-@pytest.mark.parametrize("labels", [{}, MOVE], ids=["no guard", "move"])
-def test_scaling_refuses_an_empty_volume_on_another_node_as_a_deployment_does(labels):
-    swarm = running(at("v", labels=labels))
-    (refusal,) = scale(swarm, 2).refusals
-    assert [refusal] == deploy(swarm, at("v", labels=labels, replicas=2)).refusals
-    assert (SHARE_LABEL in " ".join(refusal.remedies)) == bool(labels)
-    assert not scale(swarm, 2, allow_empty_volumes=[refusal.place]).refusals
-    assert not scale(swarm, 2, replace(ROWS, empty=True)).refusals
-    assert not scale(swarm, 0).refusals
 
 
 def test_undoing_a_failed_deployment_returns_to_the_earlier_count():
     assert not deploy(running(at("v", labels=MOVE)), at("v", labels=MOVE, replicas=2), is_restore=True).refusals
 
 
-def test_scaling_is_free_for_a_volume_per_replica_and_for_services_that_follow_no_data():
+def test_scaling_is_free_for_a_volume_per_replica():
     assert not scale(running(at("v{{.Task.Slot}}", labels=MOVE)), 3, copy("v1", "w1")).refusals
-    assert not scale(running(at("v", labels={"shoal.volumes": "prefer"})), 3).refusals
 
 
-def test_a_guarded_anonymous_volume_gets_no_empty_twin():
+def test_an_anonymous_volume_with_a_label_gets_no_empty_twin():
     def refusals(labels):
         service = at("auto-{{.Task.Slot}}", labels=labels)
         service["volumes"][0]["volume"] = {"labels": {ANONYMOUS_LABEL: "/data"}}
@@ -231,7 +212,7 @@ def test_stacks_that_both_have_had_a_volume_may_take_turns_but_not_run_together(
 
 
 def after_scaling_back(service, *, node="w2", created_at=2):
-    swarm = running(service)
+    swarm = from_last_release(service, ["w1"])
     stored = swarm.view.service_named("s_db")
     slots = {1: SlotStatus(home="w1", created_at=1), 2: SlotStatus(home=node, created_at=created_at)}
     swarm.put(homes.record_homes(replace(stored, slots=slots), swarm.view.tasks_of_service(stored.id), now=3))

@@ -55,11 +55,11 @@ def test_a_grant_from_a_file_with_one_of_them_stopped_starts_no_second_writer() 
     assert second_writers(swarm.admit(stack_of({"pg": mounting("v")}), prune=False).plan)
 
 
-def test_a_directory_inside_that_of_a_service_that_left_the_file_gets_a_warning() -> None:
-    found = plan({"pg": mounting("/srv/db/pg")}, before={"db": mounting("/srv/db")}, prune=False)
-    (warning,) = found.warnings
-    assert not found.refusals
-    assert "may write to the same files as s_db" in warning
+def test_a_directory_inside_that_of_a_service_that_left_the_file_is_refused() -> None:
+    found = plan(
+        {"pg": mounting("/srv/db/pg")}, before={"db": mounting("/srv/db")}, homes={"s_db": ["m1"]}, prune=False
+    )
+    assert "s_db is not in the file, and still writes to directory /srv/db" in second_writers(found)[0]
 
 
 @SAME_DATA
@@ -134,28 +134,17 @@ def beside_other_stack(service, *, theirs=None, node="m1"):
     return swarm, swarm.admit(stack_of({"db": service}), copy(source, "m1"))
 
 
-@pytest.mark.parametrize("source", ["v", "/p/data"])
-def test_a_second_stack_does_not_get_the_volume_or_the_project_of_the_first(source) -> None:
+@pytest.mark.parametrize("source", ["v", "/p/data", "outside", "/srv/db"])
+def test_a_second_stack_does_not_get_the_data_of_the_first(source) -> None:
+    assert second_writers(beside_other_stack(mounting(source, labels={"shoal.disposable": "true"}))[1].plan)
     (refusal,) = second_writers(beside_other_stack(mounting(source))[1].plan)
+    assert refusal.split(". ")[1].endswith("mount that with :ro")
     assert "use the stack name old. To replace that service, first run docker service rm old_db" in refusal
 
 
-@pytest.mark.parametrize("source", ["outside", "/srv/media"])
-def test_two_stacks_share_an_external_volume_or_an_absolute_path_with_one_warning(source) -> None:
-    swarm, admission = beside_other_stack(mounting(source))
-    (warning,) = admission.plan.warnings
-    assert not admission.plan.refusals
-    assert "which old_db uses too" in warning
-    assert admission.records["s_db"].grants == [Grant(place=source, service="old_db")]
-    swarm.run(*specs_of({"db": mounting(source)}), ["m1"], admission.records["s_db"])
-    swarm.remove("s_db")
-    again = swarm.admit(stack_of({"db": mounting(source)}), copy(source, "m1")).plan
-    assert (again.refusals, again.warnings) == ([], [])
-
-
-@pytest.mark.parametrize(("source", "labels"), [("outside", MOVE), ("/srv/db", {"shoal.exclusive": "true"})])
-def test_a_label_guards_an_external_volume_or_absolute_path(source, labels) -> None:
-    assert second_writers(beside_other_stack(mounting(source), theirs=mounting(source, labels=labels))[1].plan)
+def test_stacks_may_share_the_hosts_own_files() -> None:
+    found = beside_other_stack(mounting("/var/log/apps"))[1].plan
+    assert (found.refusals, found.warnings) == ([], [])
 
 
 def test_stacks_that_have_shared_a_volume_before_may_do_so_again() -> None:
@@ -179,7 +168,7 @@ def test_a_service_of_a_profile_that_is_not_enabled_counts_as_another_writer() -
 
 
 def test_one_file_grants_its_sharing_without_a_warning() -> None:
-    admission = Swarm().admit(stack_of({"web": mounting("v", replicas=2), "worker": mounting("v")}))
+    admission = Swarm().admit(stack_of({"web": mounting("v"), "worker": mounting("v")}))
     assert (admission.plan.refusals, admission.plan.warnings) == ([], [])
     assert admission.records["s_web"].grants == [Grant(place="v", service="s_worker")]
 
@@ -194,7 +183,7 @@ def on_one_volume(key, before, labels):
 def test_replicas_of_a_protected_service_do_not_get_the_volume_of_one_slot(key) -> None:
     assert 'name: "d{{.Task.Slot}}" in the file' in on_one_volume(key, at("d{{.Task.Slot}}", replicas=2), MOVE)[0]
     assert not on_one_volume(key, at("d1", replicas=2), MOVE)
-    assert "has had one writer so far" in on_one_volume(key, at("d1"), MOVE)[0]
+    assert "several replicas would write" in on_one_volume(key, at("d1"), MOVE)[0]
     assert not on_one_volume(key, at("d1"), MOVE | {SHARE_LABEL: "true"})
 
 

@@ -1,6 +1,7 @@
 """How tasks are prepared, and which containers of the engine are theirs. The engine is made up."""
 
 import asyncio
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import create_autospec
@@ -15,6 +16,7 @@ from api.types.swarm import ContainerSpec, Mount, PinnedImage, TaskSpec
 from api.types.volumeidentity import EmptyStart
 from worker.engine.interfaces import Volumes
 from worker.exec.adapter import ContainerApi, EngineAdapter, NetworkApi
+from worker.exec.filledpaths import FilledPaths
 from worker.exec.images import ImageApi, TaskImages
 
 
@@ -35,7 +37,7 @@ async def test_a_users_container_with_a_tasks_image_is_not_removed() -> None:
     """`docker commit` keeps the labels of a task's container."""
     unused = cast(Any, None)
     containers = cast(Any, Containers(("web.1.t1", "t1"), ("web.2.t2", "t2"), ("quiet_pike", "t3")))
-    adapter = EngineAdapter(containers, unused, unused, unused, unused)
+    adapter = EngineAdapter(containers, unused, unused, unused, unused, filled_paths=FilledPaths(Path("/nonexistent")))
     assert await adapter.strays({"t1"}) == ["of-web.2.t2"]
 
 
@@ -55,7 +57,9 @@ async def test_the_dns_process_starts_before_the_pull_if_the_task_needs_it(
         networks=[NetworkAttachment(network_id="net", addresses=["10.1.0.3/24"])] if attached else [],
     )
     with pytest.raises(NotFound, match="no such image"):
-        await EngineAdapter(unused, unused, unused, networks, unused).prepare(task)
+        await EngineAdapter(
+            unused, unused, unused, networks, unused, filled_paths=FilledPaths(Path("/nonexistent"))
+        ).prepare(task)
     assert networks.expect_dns.called == attached
 
 
@@ -71,7 +75,9 @@ async def test_an_empty_start_spares_read_only_volumes() -> None:
     container_spec = ContainerSpec(image="app", mounts=mounts)
     spec = TaskSpec(container_spec=container_spec, pinned_image=PinnedImage(id="sha256:app"))
     task = Task(id="t1", service_id="s1", spec=spec, empty_start=EmptyStart(since=5))
-    await EngineAdapter(containers, images, volumes, networks, cast(Any, None)).prepare(task)
+    await EngineAdapter(
+        containers, images, volumes, networks, cast(Any, None), filled_paths=FilledPaths(Path("/nonexistent"))
+    ).prepare(task)
     assert [call.args[0] for call in volumes.set_aside_replaced.call_args_list] == ["data"]
 
 
@@ -91,7 +97,9 @@ class Starts:
         self.images.ensure_pinned.side_effect, self.images.ensure_build.side_effect = fetch_own, fetch_previous
         self.containers = create_autospec(ContainerApi, instance=True)
         unused, networks = cast(Any, None), create_autospec(NetworkApi, instance=True)
-        self.adapter = EngineAdapter(self.containers, self.images, unused, networks, unused)
+        self.adapter = EngineAdapter(
+            self.containers, self.images, unused, networks, unused, filled_paths=FilledPaths(Path("/nonexistent"))
+        )
 
     async def prepare(self) -> tuple[int, bool]:
         """Returns the seconds that it takes, and whether the task has got the previous files."""

@@ -6,11 +6,12 @@ from worker.volumes.directories import with_data
 
 
 async def test_empty_and_missing_paths_have_no_data(tmp_path: Path) -> None:
-    for name in ("empty", "new-disk/lost+found", "used/sub"):
+    for name in ("empty", "new-disk/lost+found", "used/sub", "only/directories"):
         (tmp_path / name).mkdir(parents=True)
+    (tmp_path / "used/sub/row").touch()
     (tmp_path / "file").write_text("x")
     (tmp_path / "empty-file").touch()
-    names = ("empty", "new-disk", "used", "file", "empty-file", "missing", "file/below")
+    names = ("empty", "new-disk", "only", "used", "file", "empty-file", "missing", "file/below")
     found = await with_data([str(tmp_path / name) for name in names])
     assert list(found) == [str(tmp_path / "used"), str(tmp_path / "file")]
 
@@ -25,7 +26,8 @@ async def test_the_placeholders_of_a_checkout_are_no_data(tmp_path: Path) -> Non
 
 
 async def test_a_link_is_reported_with_its_real_name(tmp_path: Path) -> None:
-    (tmp_path / "data/table").mkdir(parents=True)
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/table").touch()
     (tmp_path / "link").symlink_to("data")
     assert await with_data([str(tmp_path / "link")]) == {str(tmp_path / "link"): str(tmp_path / "data")}
 

@@ -55,12 +55,15 @@ def name_volumes(
     )
     in_use = _find_volumes_in_use(lookups, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
+    is_same_image = before is not None and repository_of(before.task_template) == repository_of(spec.task_template)
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
+    # A later tag may drop its `VOLUME` line, and still keep its files there.
+    kept = {path for path in named if not disposable.covers_path(spec.labels, path)} if is_same_image else set()
     # Only the image says whether a volume that the file lacks is its `VOLUME`, or was removed from the file.
-    is_undeclared = not named.keys() <= declared.keys()
+    is_undeclared = not named.keys() <= declared.keys() | kept
     if current is None or _may_differ(current.spec, spec) or (is_undeclared and _is_local_build(lookups, spec)):
         try:
-            paths = set(map(_normalize_path, lookups.fetch_instructions(spec).volumes))
+            paths = kept | set(map(_normalize_path, lookups.fetch_instructions(spec).volumes))
         except ShoalError as error:
             text = f"{UNREAD}: {error.message}"
             # Only a single replica gets lasting volumes, so no other service loses anything.

@@ -2,10 +2,12 @@
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.rules.specs.specparts import constraints_of
+from api.rules.volumes.datamounts import is_data
 from api.types.labels import PREFER
-from api.types.swarm import ServiceSpec
-from manager.data.places import Place, describe_place, is_path, places_of
+from manager.data.places import Place, describe_place, is_path
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
@@ -22,8 +24,8 @@ def check(plan: Plan, service: Planned) -> None:
     targets = {mount.target for mount in service.mounts if not disposable.covers_path(spec.labels, mount.target)}
     for place in service.places:
         # A directory to which the stack has not written belongs to its host.
-        is_data = place.target in targets and (not is_path(place.name) or plan.owners_of(place.name))
-        if nodes and is_data and (text := _find_objection(plan, service, place, nodes)):
+        is_own = place.target in targets and (not is_path(place.name) or plan.owners_of(place.name))
+        if nodes and is_own and (text := _find_objection(plan, service, place, nodes)):
             plan.refuse_unless_allowed([service], text, _CONSTRAIN, places=[place.name])
 
 
@@ -45,16 +47,11 @@ def _find_objection(plan: Plan, service: Planned, place: Place, nodes: set[str])
     where = f"{describe_place(name)} is on {plan.node_names(holders)}"
     if holders and not holders & nodes:
         return f"{where}, which the placement constraints exclude"
-    # As for added replicas: an unguarded directory on several nodes is usually for logs.
-    has_one_copy = len(holders) == 1 and (not is_path(name) or any(_guards(spec, name) for spec in specs))
+    has_one_copy = len(holders) == 1 and is_data(replace(place.mount, read_only=False), service.record.ignored_paths)
     is_successor = any(owner == service.name or not _stays(plan, owner) for owner in owners)
     if has_one_copy and is_successor and nodes - holders:
         return f"{where}, and the tasks on {plan.node_names(nodes - holders)} would start without that data"
     return ""
-
-
-def _guards(spec: ServiceSpec, name: str) -> bool:
-    return any(place.is_guarded and place.name == name for place in places_of(spec))
 
 
 def _stays(plan: Plan, name: str) -> bool:

@@ -14,6 +14,7 @@ from manager.data.plan.copies import host_directories_of, local_volumes_of
 from manager.data.plan.placement import conflicts
 from manager.data.plan.placement.choices import REACH, Choices
 from manager.data.plan.state import Planned
+from manager.data.replicas import shares_one_copy
 from manager.labels.definitions import STAY, stays_with_data, volume_policy
 from manager.labels.volumelabels import has_move_policy
 
@@ -290,14 +291,8 @@ def _first_node(choices: Choices, group: Sequence[Planned], *, together: bool) -
         return ""  # the scheduler keeps services together that move a shared volume
     used = {node for path in host_directories_of(first) for node in copies.recorded_nodes(choices.plan, path)}
     nodes = used & eligible or {choices.default_node()} & eligible
-    if len(nodes) == 1 and first.replicas <= 1 and choices.is_active(min(nodes)):
-        return min(nodes)
-    choices.plan.warn(
-        first,
-        f"each node has its own {host_directories_of(first)[0]}, and a task stays on its first node",
-        is_standing=True,
-    )
-    return ""
+    has_one_copy = first.replicas <= 1 or shares_one_copy(first.spec, first.record)
+    return min(nodes) if len(nodes) == 1 and has_one_copy and choices.is_active(min(nodes)) else ""
 
 
 def _written_project_paths(choices: Choices, service: Planned) -> list[str]:

@@ -17,24 +17,18 @@ from msgspec.structs import replace
 from api.rules.specs.specparts import constraints_of, image_and_build
 from api.types.dataplan import DataPlacement
 from api.types.labels import CANARY, SCHEDULE
-from api.types.lease import is_exclusive
-from api.types.mountsharing import volumes_of_all_replicas
 from api.types.volumelocations import (
     LOCATION_LABEL,
     NODE_IS,
-    SHARE_LABEL,
     DataLocation,
     location_id,
     location_name,
 )
-from manager.data.places import replicas_of
 from manager.data.plan import replicas
-from manager.data.plan.copies import find_allowed_nodes, host_directories_of
+from manager.data.plan.copies import host_directories_of
 from manager.data.plan.placement import constraints, globalmode, groups, services
-from manager.data.plan.placement.choices import Choices, mounts_in
+from manager.data.plan.placement.choices import Choices
 from manager.data.plan.state import Plan, Planned
-from manager.data.replicas import allows_sharing, has_shared_node
-from manager.labels.volumelabels import has_move_policy, is_protected
 
 
 def assign_nodes(plan: Plan, this_node: str) -> dict[str, set[str]]:
@@ -67,8 +61,6 @@ def assign_nodes(plan: Plan, this_node: str) -> dict[str, set[str]]:
 def _build_placement(choices: Choices, service: Planned) -> DataPlacement:
     plan, spec, location = choices.plan, service.spec, choices.locations.get(service.name)
     placement = DataPlacement(constraints=list(constraints_of(spec)))
-    if _keeps_sharing_label(choices, service):
-        placement.labels[SHARE_LABEL] = "true"
     if location is None:
         return placement
     if _keeps_constraint(service, location.node_id):
@@ -85,21 +77,6 @@ def _build_placement(choices: Choices, service: Planned) -> DataPlacement:
         stored = plan.view.get(DataLocation, location_id(plan.stack, location.name))
         plan.result.locations.append(replace(location, replaces=stored.node_id if stored is not None else ""))
     return placement
-
-
-def _keeps_sharing_label(choices: Choices, service: Planned) -> bool:
-    """Releases up to 0.5.0 added the label for a file with several replicas on one node. It stays for as long as
-    they share that node, so that an upgrade changes no service. Shoal never adds it."""
-    spec = service.spec
-    if service.before is None or not allows_sharing(service.before.spec) or SHARE_LABEL in spec.labels:
-        return False
-    if choices.plan.request.is_rollback or replicas_of(spec) < 2 or not has_shared_node(service.homes):
-        return False
-    if not is_protected(spec.labels) or is_exclusive(spec.labels) or not volumes_of_all_replicas(mounts_in(spec)):
-        return False
-    location = choices.locations.get(service.name)
-    is_together = location is not None and location.shared and not has_move_policy(spec.labels)
-    return is_together or len(find_allowed_nodes(choices.plan, [service])) == 1
 
 
 def _keeps_constraint(service: Planned, node: str) -> bool:

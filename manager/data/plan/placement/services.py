@@ -9,8 +9,8 @@ from api.types.volumelocations import (
     location_id,
     location_name,
 )
-from manager.data.places import describe_place, is_path
-from manager.data.plan import copies, replicas
+from manager.data.places import describe_place
+from manager.data.plan import copies
 from manager.data.plan.copies import find_allowed_nodes, host_directories_of, local_volumes_of
 from manager.data.plan.placement.choices import REACH, Choices, mounts_in
 from manager.data.plan.state import Planned
@@ -49,19 +49,13 @@ def assign_reader(choices: Choices, service: Planned, path: str) -> None:
 
 
 def locate_replicas(choices: Choices, service: Planned) -> None:
-    """Under Compose, all replicas share a named volume. Those of a protected service do so only with consent."""
+    """A location lets the replicas of a protected service follow their volume together."""
     spec = service.spec
     has_common_volume = bool(volumes_of_all_replicas(mounts_in(spec))) and not is_replicated(spec.labels)
     if not has_common_volume or spec.mode.on_each_node or service.replicas < 2 or not is_protected(spec.labels):
         return
-    location = choices.locations.get(spec.name)
-    nodes = find_allowed_nodes(choices.plan, [service])
-    if len(nodes) == 1:
+    if len(nodes := find_allowed_nodes(choices.plan, [service])) == 1:
         choices.locate(service, *nodes)
-    elif location is not None and not is_path(location.name) and not choices.shared_volume(service):
-        was_single = service.before is not None and replicas.established_count(choices.plan, service) == 1
-        if was_single and not replicas.may_share(choices.plan, service):
-            location.shared = False  # with the flag, further replicas get volumes of their own
 
 
 def locate_bind_mounts(choices: Choices, service: Planned) -> None:

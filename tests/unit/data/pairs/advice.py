@@ -12,6 +12,9 @@ from tests.unit.data.pairs.grammar import DATA_NODE, EXTERNAL, NAMED
 BY_HAND = (
     "copy the directory",
     "If it is only a cache",
+    "If the files are a cache",
+    "If it only reads",
+    "migrate the files",
     "Copy its directories",
     "Among several copies",
     "For a path on shared storage",
@@ -65,9 +68,10 @@ def followed(sentence, refusal, site, file, deployed):
         return deployed
     if "one replica" in sentence:
         return replace(file, replicas=1)
-    if "shoal.share-volumes" in sentence or "constrain the service to that node" in sentence:
-        node = DATA_NODE if "constrain the service" in sentence else file.node
-        return replace(file, node=node, declares_sharing="shoal.share-volumes" in sentence)
+    if "shoal.share-volumes" in sentence:
+        return replace(file, declares_sharing=True)
+    if "Constrain the service to that node" in sentence:
+        return replace(file, node=DATA_NODE)
     if "Change deploy.placement.constraints" in sentence:
         return replace(file, node=DATA_NODE)
     if "set the label shoal.volumes: move" in sentence:

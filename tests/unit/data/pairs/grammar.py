@@ -71,7 +71,7 @@ class File:
         return f"File({', '.join(parts)})"
 
     @property
-    def is_guarded(self):
+    def has_label(self):
         return self.labels != "none"
 
     @property
@@ -85,7 +85,7 @@ class File:
         places = [self.place_of(mount) for mount in self.mounts_of(self.name)]
         if self.moves:
             return any(not place.startswith("/") for place in places)
-        return bool(places) or not self.is_guarded
+        return bool(places) or not self.has_label
 
     def services(self):
         return [self.name, "web"] if self.second_service else [self.name]

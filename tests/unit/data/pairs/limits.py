@@ -6,10 +6,12 @@ Add none that a stored fact could avoid.
 from tests.unit.data.pairs.model import REFUSED
 
 
-def the_volume_moves_to_another_path(finding):
-    """Only the program knows where it looks, and a new image may look elsewhere. The volume keeps all its files."""
+def a_rollback_returns_to_its_own_path(finding):
+    """The earlier image may look for the files elsewhere than the later one. The volume keeps them all."""
     replica, rows = finding.replica, finding.rows
-    if replica is None or (replica.spot is not None and replica.spot.place != rows.place):
+    if finding.case.command != "rollback" or replica is None:
+        return False
+    if replica.spot is not None and replica.spot.place != rows.place:
         return False
     places = [replica.file.place_of(mount) for mount in replica.file.mounts_of(replica.service)]
     return replica.node == rows.node and rows.place in places
@@ -39,7 +41,7 @@ def a_node_that_is_down_may_have_files(finding):
 
 
 LIMITS = (
-    the_volume_moves_to_another_path,
+    a_rollback_returns_to_its_own_path,
     the_path_is_no_longer_mounted,
     a_rollback_returns_to_a_directory,
     a_node_that_is_down_may_have_files,

@@ -1,6 +1,6 @@
 """What must hold for a pair of files. The model knows only where each program has acknowledged its last row.
 
-After a command, each program sees its rows, and a guarded volume has one writer. Otherwise the command must have been
+After a command, each program sees its rows, and its data has one writer. Otherwise the command must have been
 refused, unless the user has named the data. If the programs would have seen their rows, a refusal is wrong too.
 """
 
@@ -181,11 +181,9 @@ def _second_writers(site, replicas, case):
         return
     writers = [replica for replica in replicas if replica.node == rows.node and rows.place in replica.written_places()]
     own = [replica for replica in writers if replica.program == (case.first.stack, "database")]
-    if len(own) > 1 and own[0].file.is_guarded:
-        yield f"several replicas write to the guarded {rows.place}"
-    is_guarded = case.first.is_guarded or case.second.is_guarded
-    is_of_the_stack = not case.first.source.startswith(("/", EXTERNAL))
-    if (is_guarded or is_of_the_stack) and any(replica.file.stack != case.first.stack for replica in writers):
+    if len(own) > 1:
+        yield f"several replicas write to {rows.place}"
+    if any(replica.file.stack != case.first.stack for replica in writers):
         yield f"another stack writes to {rows.place}"
 
 
@@ -194,8 +192,9 @@ def _is_harmless(site, case):
     file = case.second
     if file.replicas > 1 and not file.node:
         return False  # the second replica may run on any node
-    if case.command == "scale" and file.replicas > case.first.replicas == 1 and not file.declares_sharing:
-        return False  # only a count in the file declares that the program runs in several replicas
+    common = [mount for mount in file.mounts_of(file.name) if "{{" not in file.place_of(mount) + mount.source]
+    if file.replicas > 1 and common and not file.declares_sharing:
+        return False  # only the label declares that several replicas may write
     mounts = [mount for mount in file.mounts_of(file.name) if mount.source.startswith(EXTERNAL)]
     if any((file.node or DATA_NODE, file.place_of(mount)) not in site.has_files for mount in mounts):
         return False  # Compose refuses an external volume that does not exist

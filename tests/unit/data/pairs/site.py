@@ -19,6 +19,7 @@ from manager.data import records
 from manager.data.locations import location_of_slot
 from manager.data.plan.admit import admit
 from manager.data.plan.state import Survey
+from manager.data.replicas import shares_one_copy
 from manager.labels.definitions import stays_with_data
 from tests.unit.data.pairs.grammar import DATA, DATA_NODE, ELSEWHERE, EXTERNAL, OTHER_NODE
 from tests.unit.data.stacks import NODES, Swarm, translated
@@ -267,6 +268,10 @@ class Site:
             return home
         if home and file.moves and key != "web":
             return self._move(Replica(file, key, number, home), nodes[0])
+        others = [replica.node for replica in self.replicas if replica.full_name == service.spec.name]
+        others = others or [slot.home for slot in service.slots.values() if slot.home]
+        if others and not home and shares_one_copy(service.spec, records.record_of(service)):
+            return others[0] if others[0] in nodes else ""
         if location is not None:
             return location.node_id if location.node_id in nodes else ""
         if home:
