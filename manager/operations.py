@@ -210,6 +210,7 @@ class BeginRevision(Operation, frozen=True, kw_only=True):
     removed: list[str] = []
     data: DataRequest | None = None
     allow_closed_ports: bool = False
+    may_complete: list[str] | None = None
     worked: dict[str, str] = {}
     statuses: dict[str, int] = {}
     http_ports: dict[str, list[int]] = {}

@@ -483,6 +483,8 @@ class Task(Record, frozen=True, kw_only=True):
     response_check: ResponseCheck | None = None
     was_stopped: bool = False
     """The stop of its service has ended it, so it gets a successor at the start, whatever its restart policy says."""
+    has_completed: bool = False
+    """Its exit with 0 is final, whatever its restart policy says (`manager.orchestrator.completion`)."""
 
     @property
     def tcp_targets(self) -> set[int]:

@@ -60,6 +60,8 @@ class StackLock(Record, frozen=True, kw_only=True):
     """A new task need not open the routed ports that its predecessor has open."""
     ignores_majority: bool = False
     """Members of a replicated service may be stopped, however few serve."""
+    may_complete: list[str] | None = None
+    """The services that are not restarted if they exit with 0 now. None: those that have completed before."""
     is_leaders: bool = False
     """The leader holds it to give a verdict, and gives way to any client."""
 
@@ -212,6 +214,8 @@ class RevisionBody(Api, kw_only=True):
     """Asks the leader to give the verdict if this client goes."""
     stopped: list[str] = []
     """The services that the plan leaves stopped."""
+    may_complete: list[str] | None = None
+    """As in `StackLock`."""
 
 
 class ResultBody(Api, kw_only=True):

@@ -14,6 +14,7 @@ from api.types.stacks import StackLock
 from base.clock import NS
 from base.ids import swarm_id
 from manager.httpproxy.routes import find_taken_hosts
+from manager.orchestrator.completion import mark_completed
 from manager.orchestrator.plan import ServicePlan, plan_excess, plan_removal, plan_service
 from manager.orchestrator.slots import Context
 from manager.orchestrator.steady import SteadySlots, steady_slots
@@ -118,6 +119,8 @@ class Orchestrator:
             if batch.now - since < WAIT_MAX_NS:
                 return ServicePlan([], wake_at=batch.now + REPORTS_POLL_NS)
         lock = batch.view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
+        if lock is not None and lock.is_live(batch.now) and (completed := mark_completed(service, tasks, lock)):
+            return ServicePlan([completed], wake_at=batch.now)
         context = Context(service, nodes, batch.now, swarm_id, member_sets=membersets.find(batch.view, service))
         context = replace(context, find_taken_hosts=partial(find_taken_hosts, batch.view, [service]))
         context = replace(context, find_changing_service=partial(find_changing_service, batch.view, service, batch.now))

@@ -7,6 +7,8 @@ RestartPolicy.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.rules.wording.taskerrors import Failure, failure_of
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_local_volume, shared_mount
@@ -27,7 +29,8 @@ FAILURES: Final = frozenset({TaskState.FAILED, TaskState.REJECTED})
 
 
 def policy_of(task: Task) -> RestartPolicy:
-    return task.spec.restart_policy or RestartPolicy()
+    policy = task.spec.restart_policy or RestartPolicy()
+    return replace(policy, condition="on-failure") if task.has_completed else policy
 
 
 def runs_once(task: Task) -> bool:
@@ -53,7 +56,7 @@ def should_restart(task: Task, history: Sequence[Task]) -> bool:
             with a window only tasks ended within the window before this task's end.
     """
     policy = policy_of(task)
-    if policy.condition == "none":
+    if policy.condition == "none" or task.has_completed:
         return False
     completed = task.status.state is TaskState.COMPLETE
     if was_lost_with_node(task) and not (completed and is_labelled(task.labels)):

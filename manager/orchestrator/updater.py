@@ -21,7 +21,7 @@ from base.clock import NS
 from manager.data.places import replicas_of
 from manager.labels.definitions import is_replicated
 from manager.orchestrator.canaries import Targets
-from manager.orchestrator.restart import SELF_ENDED, was_lost_with_node
+from manager.orchestrator.restart import SELF_ENDED, policy_of, was_lost_with_node
 from manager.orchestrator.slots import (
     Context,
     Slot,
@@ -282,10 +282,9 @@ def _was_made_by_update(context: Context, task: Task, status: UpdateStatus) -> b
 
 def _runs_once(slot: Slot, ended: Task) -> bool:
     """Whether the task has completed for good, as the one before it did. A rollback would run that one again."""
-    policy = ended.spec.restart_policy
     before = [task for task in slot.tasks if task.spec_version < ended.spec_version][-1:]
     states = [task.status.state for task in (*before, ended)]
-    return policy is not None and policy.condition in ("none", "on-failure") and states == [TaskState.COMPLETE] * 2
+    return policy_of(ended).condition in ("none", "on-failure") and states == [TaskState.COMPLETE] * 2
 
 
 def _find_failed_task(context: Context, slot: Slot, status: UpdateStatus) -> Task | None:

@@ -44,7 +44,9 @@ def summarize_updates(view: View, service_ids: Iterable[str]) -> OverviewMessage
     """The progress of these services' updates, canaries and runs; nothing for other services."""
     services = [service for service_id in service_ids if (service := view.get(Service, service_id)) is not None]
     summaries = [
-        service_summary(view, service) for service in services if service.update_status or _runs_to_completion(service)
+        service_summary(view, service)
+        for service in services
+        if service.update_status or _runs_to_completion(view, service)
     ]
     return OverviewMessage(services=[summary for summary in summaries if _follows_tasks(summary)])
 
@@ -53,13 +55,16 @@ def _follows_tasks(summary: ServiceSummary) -> bool:
     return bool(summary.update_of or summary.run_state) or summary.canary_tasks is not None
 
 
-def _runs_to_completion(service: Service) -> bool:
-    return cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels)
+def _runs_to_completion(view: View, service: Service) -> bool:
+    if cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels):
+        return True
+    tasks = view.tasks_of_service(service.id)
+    return any(task.has_completed for task in tasks) and not any(task.wanted for task in tasks)
 
 
 def _summarize_run(view: View, service: Service) -> tuple[str, int]:
     """`ServiceSummary.run_state` and `run_completed`."""
-    if not _runs_to_completion(service):
+    if not _runs_to_completion(view, service):
         return "", 0
     tasks = view.tasks_of_service(service.id)
     if service.job is not None or service.schedule is not None:

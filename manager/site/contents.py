@@ -65,9 +65,10 @@ def has_failed(view: View, service: Service) -> bool:
 
 def slot_outcomes_if_finished(view: View, service: Service) -> set[TaskState]:
     """The state of each slot's last task, once no further task will start; otherwise empty."""
-    if not cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels):
-        return set()
     tasks = sorted(view.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
+    may_end = cron.runs_end(service.spec) or (bool(tasks) and tasks[-1].has_completed)
+    if not may_end or cron.is_labelled(service.spec.labels):
+        return set()
     if any(task.desired_state <= TaskState.RUNNING and not task.status.state.terminal for task in tasks):
         return set()
     if service.stopped_at and not _has_ended_before_stop(service, tasks):

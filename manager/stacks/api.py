@@ -73,6 +73,7 @@ class StackApi:
             builds=outcome.limit_builds(body.builds),
             verdict=body.verdict,
             stopped=body.stopped,
+            may_complete=body.may_complete,
         )
         number = int(await self._execute_on_leader(stack, operation))
         # A rollback, a detached deployment and a very large one get no takeover.

@@ -124,6 +124,8 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
             added.append(updated)
             room -= size
     lock = replace(lock, allows_closed_ports=operation.allow_closed_ports, ignores_majority=operation.ignore_majority)
+    may_complete = None if operation.may_complete is None else sorted(planned.keys() & operation.may_complete)
+    lock = replace(lock, may_complete=may_complete)
     new_records = _store_records(batch, admission, _find_undone_failures(operation, batch))
     batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
     _store_and_prune_revisions(batch, added)

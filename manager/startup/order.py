@@ -240,7 +240,7 @@ def _is_done(task: Task, service: Service) -> bool:
     if has_runs(service):
         return True
     current = canary.has_template(task, service) or canary.has_template(task, canary.as_promoted(service))
-    return current and cron.runs_end(service.spec)
+    return current and (cron.runs_end(service.spec) or task.has_completed)
 
 
 def _is_failed_job_task(task: Task, service: Service) -> bool:

@@ -25,13 +25,16 @@ FAILURES_MAX: Final = 3
 _ENDED: Final = ("complete", "failed", "rejected")
 
 
-def judge(change: ProgressRequest, report: ServiceReport, all_tasks: Sequence[TaskView]) -> Progress:
-    """`all_tasks`: the service's, the oldest first. Raises InvalidArgument for a malformed template."""
+def judge(
+    change: ProgressRequest, report: ServiceReport, all_tasks: Sequence[TaskView], completed: Collection[str] = ()
+) -> Progress:
+    """`all_tasks`: the service's, the oldest first. `completed`: the IDs of those with `Task.has_completed`. Raises
+    InvalidArgument for a malformed template."""
     if report.stopped_at:
         return Progress(phase=Phase.DONE, text="stopped")
     tasks = [task for task in all_tasks if (task.job_iteration or None) == change.iteration]
     excused = {} if change.baseline is None else excuses.find_excused_slots(change.baseline, report, tasks)
-    rollout = _Rollout(change, report, tasks, excused)
+    rollout = _Rollout(change, report, tasks, excused, completed)
     progress = (
         rollout.find_failure() or rollout.find_success() or rollout.find_failing_tasks() or rollout.describe_wait()
     )
@@ -53,9 +56,15 @@ class _Rollout:
     """The tasks of one version. `judge` asks the methods in their order, and the first result counts."""
 
     def __init__(
-        self, change: ProgressRequest, report: ServiceReport, tasks: Sequence[TaskView], excused: Collection[int]
+        self,
+        change: ProgressRequest,
+        report: ServiceReport,
+        tasks: Sequence[TaskView],
+        excused: Collection[int],
+        completed: Collection[str],
     ) -> None:
         self._change = change
+        self._final = completed
         self._report = report
         self._tasks = tasks
         self._excused_count = len(excused)
@@ -88,7 +97,7 @@ class _Rollout:
 
     def _has_completed(self, task: TaskView) -> bool:
         """Exit status 0 is a success only for a program that may end. Any other would be restarted forever."""
-        return task.status.state == "complete" and (self._is_job or self._restarts != "any")
+        return task.status.state == "complete" and (self._is_job or self._restarts != "any" or task.id in self._final)
 
     @property
     def _has_turned_back(self) -> bool:

@@ -37,7 +37,8 @@ def routes(backend: ClusterBackend) -> list[Route]:
         control, change = backend.control(), await read_json(request, ProgressRequest)
         (report,) = await control.service_reports(request.match_info["id"])
         tasks = sorted(await control.list_tasks({"service": [report.id]}), key=lambda task: task.meta.created_at)
-        return reply(request, judge(change, report, [task_view(task) for task in tasks]))
+        completed = {task.id for task in tasks if task.has_completed}
+        return reply(request, judge(change, report, [task_view(task) for task in tasks], completed))
 
     return [
         Route("POST", "/services/{id}/progress", progress),

@@ -1,6 +1,7 @@
 """Finds the services and tasks that a user's name stands for."""
 
 import argparse
+from collections.abc import Sequence
 
 from api.client.client import Client, segment
 from api.errors import Conflict, NotFound
@@ -70,3 +71,11 @@ def running_task(client: Client, args: argparse.Namespace) -> TaskView:
             where += f" on {args.node}"
         raise Conflict(f"{service.spec['Name']} has no running task{where}: shoal status says why")
     return min(tasks, key=lambda task: (task.status.state != "running", task.slot or 0))
+
+
+def has_completed(service: ServiceView, tasks: Sequence[TaskView]) -> bool:
+    """Whether it has run once and stays ended, despite its restart policy. `tasks`: the oldest first."""
+    condition = (service.spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition", "any")
+    if condition != "any" or service.stopped_at or service.job_status or not tasks:
+        return False
+    return tasks[-1].status.state == "complete" and all(task.desired_state == "shutdown" for task in tasks)

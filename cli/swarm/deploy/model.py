@@ -137,6 +137,8 @@ class StackService(msgspec.Struct, kw_only=True):
     """It has `build`, but gets the image from its registry."""
     restarts_by_default: bool = False
     """The file has no restart policy for it, so Compose would leave it stopped."""
+    may_complete: bool = False
+    """It also has no route, port or health check, so nothing shows that it is a server."""
     container_name: str = ""
     http_ports: list[int] = []
     """The target ports with `app_protocol: http`."""

@@ -183,6 +183,7 @@ class FilePhases:
         job_files = jobfiles.force_changed_jobs(stack, awaited, history)
         self.revision.origin = replace(self.revision.origin, job_files=job_files)
         self._compare_checkout(stack, current, history)
+        self.revision.may_complete = [service.spec.name for service in stack.services if service.may_complete]
         self._planner.standing_notes += [
             f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._options.prune
         ]
@@ -421,10 +422,10 @@ def _fit_to_nodes(
     if placed and client.target.is_substitute:
         what = "would get the host's network of another manager than that of the context"
         raise refusal("", [f"{name} {what}. {substitute.ADVICE}" for name in placed])
-    return [
-        *notes,
-        *differences.find_warnings(stack, current, len(nodes), images.health_checks(lookups, stack, current)),
-    ]
+    checks = images.health_checks(lookups, stack, current)
+    for service in stack.services:
+        service.may_complete = service.restarts_by_default and not differences.is_server(service.spec, checks)
+    return [*notes, *differences.find_warnings(stack, current, len(nodes), checks)]
 
 
 def _check_references(

@@ -26,7 +26,7 @@ from cli.swarm.common import project
 from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
-from cli.swarm.common.services import service_named, services_named, tasks_of
+from cli.swarm.common.services import has_completed, service_named, services_named, tasks_of
 from cli.swarm.deploy.apply.handover import nodes_that_report
 from cli.swarm.deploy.apply.promoted import check_promotion
 from cli.swarm.deploy.model import ONE_OFF
@@ -124,7 +124,11 @@ def restart(words: Sequence[str]) -> str:
                 )
             output.note(f"not restarted, because they are stopped: {', '.join(stopped)}")
             services = {name: service for name, service in services.items() if name not in stopped}
-        skipped = sorted(name for name, service in services.items() if _runs_once(service.spec))
+        skipped = sorted(
+            name
+            for name, service in services.items()
+            if _runs_once(service.spec) or has_completed(service, tasks_of(client, service.id))
+        )
         if len(skipped) == len(services):
             raise InvalidArgument(
                 f"nothing was restarted, because that would run {', '.join(skipped)} again. For that, run "

@@ -118,7 +118,7 @@ def _entries_of_restarts(view: View, task: Task) -> Iterator[TimelineEntry]:
 
 def _is_restarted(task: Task) -> bool:
     policy = task.spec.restart_policy
-    always = policy is None or policy.condition in ("", "any")
+    always = (policy is None or policy.condition in ("", "any")) and not task.has_completed
     return always and task.job_iteration is None and not cron.is_labelled(task.labels)
 
 

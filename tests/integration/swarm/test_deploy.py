@@ -283,7 +283,7 @@ def test_a_failed_migration_stops_the_deployment_and_is_tried_again(api: Api, pr
     ("line", "expected"),
     [
         ("command: sh -c 'echo no database; exit 1'", "| no database"),
-        ("command: 'true'", 'set restart: "no"'),
+        ("command: 'true'\n    restart: always", 'set restart: "no"'),
         ("command: /missing", "/missing"),
         ("command: sleep 1d\n    healthcheck: {test: echo sick; false, interval: 100ms}", "exit 1: sick"),
         ("command: sleep 1d\n    mem_reservation: 9999g", "insufficient resources"),

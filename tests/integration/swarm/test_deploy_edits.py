@@ -174,3 +174,14 @@ def test_a_databases_new_port_has_to_name_an_address(project):
     assert "write 0.0.0.0:6379:6379" in project.deploy("ports", status=1)
     edit("0.0.0.0:6379:6379")
     project.deploy("ports")
+
+
+def test_a_seed_without_restart_runs_once(api, project):
+    seed = BASE | {"command": ["sh", "-c", "echo row >>/data/rows"], "volumes": ["data:/data"]}
+    services = {"seed": seed, "app": SLEEPER | {"volumes": ["data:/data"], "depends_on": ["seed"]}}
+    write(project, services, volumes={"data": {}})
+    assert "completed" in project.deploy("seeded")
+    project.deploy("seeded")
+    tasks = api.ok("GET", '/tasks?filters={"service":["seeded_seed"]}')
+    assert [(task["Status"]["State"], task["DesiredState"]) for task in tasks] == [("complete", "shutdown")]
+    assert project.command("exec", "seeded_app", "--", "cat", "/data/rows") == "row\n"

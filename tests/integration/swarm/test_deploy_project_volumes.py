@@ -61,7 +61,7 @@ def test_the_printed_commands_give_an_unnamed_volume_a_name_with_its_data(projec
 
 def test_a_new_service_that_exits_with_0_is_reported_before_the_verdict(project):
     quick = {"restart_policy": {"delay": "500ms"}, "update_config": {"monitor": "5s"}}
-    write_file(project, seed={"command": "true", "deploy": quick})
+    write_file(project, seed={"command": "true", "ports": ["8096:80"], "deploy": quick})
     output = project.deploy("once", status=1)
     assert (
         'warning: once_seed: exited with 0, and is restarted. If it should run only once, set restart: "no"' in output

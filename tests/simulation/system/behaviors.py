@@ -32,6 +32,8 @@ UNHEALTHY = "unhealthy"
 WITHOUT_CHECK = "without its check"
 ENDS_AFTER_8_S = "ends after 8 s"
 """A value of FAILS: it exits with 0, as a worker does after some jobs."""
+ENDS_AT_ONCE = "ends at once"
+"""A value of FAILS: it exits with 0, as a seed does."""
 IGNORES_SIGTERM = "ignores SIGTERM"
 """A value of FAILS: it responds until it is killed."""
 

@@ -334,6 +334,8 @@ class Containers:
             if container.env.get("FAILS") == visitors.AFTER_12_S:
                 await asyncio.sleep(visitors.CRASH_S)
                 self.end(container, 1)
+            if container.env.get("FAILS") == behaviors.ENDS_AT_ONCE:
+                self.end(container, 0)
             if container.env.get("FAILS") == behaviors.ENDS_AFTER_8_S:
                 await asyncio.sleep(behaviors.END_S)
                 self.end(container, 0)

@@ -5,6 +5,7 @@ import re
 from collections import Counter
 from dataclasses import replace
 
+from tests.simulation.system.behaviors import ENDS_AT_ONCE
 from tests.simulation.system.observer import Dataset, route_for
 from tests.simulation.system.project import ANONYMOUS, EXTERNAL, STACK
 
@@ -195,6 +196,8 @@ class User:
                 continue  # that revision's version was only a canary; `rollbacks.py` checks what runs then
             if not running and re.search(rf"\b{service.full_name}\b.*: has no running task", command.output):
                 continue  # a rollback has said that it leaves this service as it is
+            if service.fails == ENDS_AT_ONCE:
+                continue  # `completions.py` counts its runs
             planned = [found for found in running if is_as_planned(found, service)]
             complete = bool(planned) and (service.canary or planned == running)
             text = f"the command succeeded with build {service.build} and setting {service.setting} planned, but"

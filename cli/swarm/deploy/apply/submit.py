@@ -21,6 +21,7 @@ from api.types.swarm import ServiceSpec
 from api.types.swarm_views import ServiceCreated, ServiceView, TaskView
 from cli.swarm.common.logins import auth_header
 from cli.swarm.common.retry import apply_once, call_with_retries
+from cli.swarm.common.services import has_completed
 from cli.swarm.deploy.apply.failure import Explained
 from cli.swarm.deploy.apply.readback import changes_by_others, describe_deviations, with_changes_since
 from cli.swarm.deploy.model import IMAGE_ID, StackService
@@ -106,7 +107,7 @@ class Submitter:
             change=change,
             planned=planned,
             sent=True,
-            restarts_by_default=service.restarts_by_default,
+            restarts_by_default=service.restarts_by_default and not service.may_complete,
         )
 
     def _submit_existing(
@@ -123,6 +124,9 @@ class Submitter:
             stuck = needs_restart(report, tasks, changes_others=bool(changed))
         else:
             stuck = call_with_retries(partial(is_stuck, self._client, before))
+        # The file may have got `restart: always` since, which changes no spec.
+        if self.plan.stack.is_from_file and not service.may_complete and has_completed(before, tasks):
+            stuck, baseline = True, Baseline(exists=True)
         # A deployment that changes nothing is run in order to complete an earlier one, or to restart a service.
         is_retry = not changed and (stuck or has_unplaced_replica(report, tasks))
         is_awaited = not baseline.keeps_tasks or spec.mode != current.spec.mode or is_retry

@@ -333,6 +333,12 @@ def find_health_check(spec: ServiceSpec, image_checks: Mapping[str, HealthCheck]
     return check
 
 
+def is_server(spec: ServiceSpec, image_checks: Mapping[str, HealthCheck]) -> bool:
+    """Whether it has a route, a port or a health check."""
+    has_ports = spec.endpoint_spec is not None and bool(spec.endpoint_spec.ports)
+    return has_ports or bool(httplabels.routes(spec.labels)) or find_health_check(spec, image_checks) is not None
+
+
 def _reads_socket(spec: ServiceSpec) -> bool:
     sources = (mount.source for mount in spec.task_template.container_spec.mounts if mount.type == "bind")
     return any(source.endswith(("/docker.sock", "/shoal.sock")) for source in sources)

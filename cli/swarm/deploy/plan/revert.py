@@ -299,7 +299,10 @@ class Revert:
             return is_migration(spec)
         policy = spec.task_template.restart_policy
         condition = policy.condition if policy is not None else "any"
-        ended = condition == "none" or (condition == "on-failure" and spec.name in self._present.completed)
+        # With the condition `any`, only `Task.has_completed` leaves a complete task without a successor.
+        now = self._present.specs.get(spec.name)
+        may_end = condition == "on-failure" or (now is not None and now.task_template.restart_policy == policy)
+        ended = condition == "none" or (may_end and spec.name in self._present.completed)
         return ended and spec.name not in self._present.running and not _ports_and_routes_of(spec)
 
     def _may_conflict(self, added: ServiceSpec) -> bool:
