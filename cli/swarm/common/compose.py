@@ -258,10 +258,11 @@ class Project:
                 "(Debian 13: sudo apt install docker-compose docker-buildx)"
             )
         if done.returncode:
-            raise InvalidArgument(f"cannot read the Compose file: {done.stderr.strip()}")
+            # Compose logs its warnings before the error, which is the cause.
+            lines = sorted(done.stderr.strip().splitlines(), key=lambda line: bool(_MESSAGE.search(line)))
+            raise InvalidArgument(f"cannot read the Compose file: {'\n'.join(map(_without_log_fields, lines))}")
         for line in done.stderr.splitlines():  # such as for a variable that is not set
-            match = _MESSAGE.search(line)
-            self._warnings[re.sub(r"\\(.)", r"\1", match[1]) if match else line] = None
+            self._warnings[_without_log_fields(line)] = None
         return dict(_parse(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
 
     def show_warnings(self) -> None:
@@ -445,6 +446,11 @@ class Project:
         services = {} if done.returncode else _parse(done.stdout.replace("$$", "$")).get("services", {})
         mounts = [mount for service in services.values() for mount in service.get("volumes") or []]
         return [mount["source"] for mount in mounts if mount.get("type") == "bind"]
+
+
+def _without_log_fields(line: str) -> str:
+    match = _MESSAGE.search(line)
+    return re.sub(r"\\(.)", r"\1", match[1]) if match else line
 
 
 def _limit_cpu() -> None:

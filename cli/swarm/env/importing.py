@@ -129,7 +129,7 @@ class _Import:
         checkout = self._open_checkout()
         sources = checkout.sources
         refuse_untrusted(trust.find_local_choices(sources.references, checkout.stored, is_complete=sources.is_complete))
-        _, config = checkout.load([])
+        _, config = checkout.load([], is_import=True)
         self._add_secrets(checkout, config)
         used = {*self._choice.variable_paths.values(), *checkout.env_files(), *list_secret_files(config)}
         for path in self._named:
@@ -230,7 +230,7 @@ class _Import:
     def _find_uses(self, local: Project) -> dict[str, ServiceUses]:
         """Also compares the result with the local project and with the running services."""
         checkout = self._open_checkout()
-        project, config = checkout.load([])
+        project, config = checkout.load([], is_import=True)
         if not self._history.has_values and not self._args.paths:
             self._require_same_result(checkout, config, local)
         workstation = self._workstation(project)

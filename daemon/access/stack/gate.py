@@ -45,7 +45,8 @@ from worker.engine.registry.registries import Registries
 _FEATURES: Final = {
     r"\b(exec|attach)\b": "docker exec and attach. Use shoal exec SERVICE, with the grant exec",
     r"/swarm/http\b": "the HTTP proxy's routes and settings, which all stacks share",
-    r"/swarm/volumes/(snapshots|restore)": f"reading backups. {FOR_ADMINISTRATOR}shoal volume restore SERVICE",
+    r"/swarm/volumes/snapshots": f"reading backups. {FOR_ADMINISTRATOR}shoal volume backups SERVICE",
+    r"/swarm/volumes/restore": f"reading backups. {FOR_ADMINISTRATOR}shoal volume restore SERVICE",
 }
 """By a part of the path: refused requests that users make with ordinary commands."""
 

@@ -68,7 +68,7 @@ def report(client: Client, plan: Plan, new_tasks: Collection[str], *, waits: boo
         if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
             ports.append(partial(_published_ports, client, spec.name, read_firewalls))
             if spec.name not in plan.current and not httplabels.routes(spec.labels):
-                urls.append(partial(_port_urls, client, service, read_nodes))
+                urls.append(partial(_port_urls, client, service, read_nodes, read_firewalls))
             if is_changed and replicas_of(spec, None) and not spec.mode.is_job:
                 ports.append(partial(_closed_ports, client, spec.name))
         if httplabels.routes(spec.labels):
@@ -218,7 +218,12 @@ def _published_ports(client: Client, service: str, read_firewalls: Callable[[], 
     return [*_describe_ports(view), *((service, line) for line in filtered)]
 
 
-def _port_urls(client: Client, service: StackService, read_nodes: Callable[[], list[NodeView]]) -> list[Row]:
+def _port_urls(
+    client: Client,
+    service: StackService,
+    read_nodes: Callable[[], list[NodeView]],
+    read_firewalls: Callable[[], list[NodeFirewall]],
+) -> list[Row]:
     """For a new service without a route: the URL of each port that responds to HTTP."""
     spec = service.spec
     if spec.labels.get(PORT_CHECK) == "false" or not spec.on_mesh or spec.mode.is_job:
@@ -235,9 +240,17 @@ def _port_urls(client: Client, service: StackService, read_nodes: Callable[[], l
         return []
     responses = client.post(f"{service_path(spec.name)}/port-responses", list[PortResponse], PortRequest(ports=ports))
     host = _name_host(client, read_nodes())
+    # The manager has asked from within the host, so its response says nothing about the firewall.
+    closed = {filtered.port for node in read_firewalls() for filtered in node.filtered}
     return [
-        (spec.name, f"responds at http://{host}:{response.port}") for response in responses if response.status and host
+        (spec.name, _describe_url(f"http://{host}:{response.port}", is_closed=f"{response.port}/tcp" in closed))
+        for response in responses
+        if response.status and host
     ]
+
+
+def _describe_url(url: str, *, is_closed: bool) -> str:
+    return f"will respond at {url} once that port is open" if is_closed else f"responds at {url}"
 
 
 def _name_host(client: Client, nodes: Sequence[NodeView]) -> str:

@@ -171,13 +171,19 @@ class Checkout:
             profiles=self.profiles,
         )
 
-    def load(self, wanted: Sequence[str]) -> tuple[StoredProject, dict[str, Any]]:
-        """Returns the project with the stored values, and its `load_config`. Raises as that."""
+    def load(self, wanted: Sequence[str], *, is_import: bool = False) -> tuple[StoredProject, dict[str, Any]]:
+        """Returns the project with the stored values, and its `load_config`. Raises as that.
+
+        Args:
+            is_import: the values are not stored yet.
+        """
         inputs = self._inputs(is_marked=False)
         project = self._open(inputs)
         try:
             config = project.load_config(wanted)
         except InvalidArgument as error:
+            if is_import:
+                raise
             raise InvalidArgument(f"{error.message}\n{self._describe_source()}") from None
         if project.variables(inputs.variables) != inputs.variables and self.environment.keys().isdisjoint(
             inputs.variables
