@@ -22,9 +22,7 @@ CHECK_HINT: Final = (
 )
 """restic does not store again what it believes to have, so later backups to a damaged repository share the damage."""
 DATA_HINT: Final = (
-    "if a node lacks disk space, free some there. shoal site backup tries again now, and shoal volume backup SERVICE "
-    "for a service with the label shoal.backup. Set that label for data that needs a longer freeze, and "
-    "shoal.disposable for data that may be lost"
+    "remove that cause, and run shoal site backup again. For data that may be lost, set the label shoal.disposable"
 )
 BUILD_HINT: Final = "move that file out of the project, and deploy again"
 SET_UP_HINT: Final = "set it up with shoal site set"

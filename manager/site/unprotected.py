@@ -45,15 +45,20 @@ def find_problems(view: View, now: int) -> Iterator[Problem]:
     exposures = list(_list_exposures(view))
     if not exposures:
         return
-    names = sorted({exposure.service.spec.name for exposure in exposures})
-    listed = ", ".join(names[:_NAMES_MAX])
-    if len(names) > _NAMES_MAX:
-        listed += f" and {len(names) - _NAMES_MAX} more"
     causes = dict(exposure.cause for exposure in exposures)
-    what = f"The data of {listed} has no backup on another disk"
-    problem = swarm_problem("unprotected-data", what, "; ".join(causes), "; ".join(causes.values()))
+    reasons = list(causes)
+    if len(causes) > 1:
+        reasons = [f"{why} ({_list_services([one for one in exposures if one.cause[0] == why])})" for why in causes]
+    what = f"The data of {_list_services(exposures)} has no backup on another disk"
+    problem = swarm_problem("unprotected-data", what, "; ".join(reasons), "; ".join(causes.values()))
     is_old = any(now >= exposure.service.meta.created_at + GRACE_NS for exposure in exposures)
     yield problem if is_old else as_warning(problem)
+
+
+def _list_services(exposures: list[_Exposure]) -> str:
+    names = sorted({exposure.service.spec.name for exposure in exposures})
+    listed = ", ".join(names[:_NAMES_MAX])
+    return f"{listed} and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else listed
 
 
 def _list_exposures(view: View) -> Iterator[_Exposure]:

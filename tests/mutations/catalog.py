@@ -22,6 +22,15 @@ class Mutation:
 
 
 MUTATIONS = (
+    Mutation(
+        name="a-backup-reads-a-replaced-path",
+        file="worker/volumes/selection.py",
+        old="return not os.path.samestat(os.fstat(mounted), path.stat())",
+        new="return False",
+        loses="a service's files, because its newest snapshot is of the empty directory of a fresh clone",
+        test="tests/integration/volumes/test_paths.py::test_a_path_that_was_replaced_below_its_container_is_lacking",
+        fails_with="the newest snapshot has other files than the service",
+    ),
     # Replicas and restarts
     Mutation(
         name="a-new-replica-may-run-on-any-node",

@@ -53,7 +53,7 @@ from worker.engine.containers.rootfs.secrets import SecretFile
 from worker.engine.files import pathcalls
 from worker.engine.interfaces import Volumes
 from worker.engine.reserve import usage
-from worker.exec import assets, filledpaths
+from worker.exec import assets, filledpaths, leftjournals
 from worker.exec.containerconfig import build_endpoints, create_body, named_volumes
 from worker.exec.datachanges import DataChanges
 from worker.exec.dependencies import DependencyStore, expand_templates, list_references, target_path
@@ -281,6 +281,8 @@ class EngineAdapter:
             self._with_secrets[seen.container_id] = task
         if seen.container_id and task.spec.container_spec.wait_for_attach:
             self._need_client.add(seen.container_id)
+        if seen.phase is Phase.EXITED:
+            await leftjournals.apply(self._containers, task, seen.container_id)
         self._unfilled.discard(seen.container_id)
         if seen.phase in (Phase.RUNNING, Phase.EXITED) and not await self._filled_paths.record(task):
             self._unfilled.add(seen.container_id)

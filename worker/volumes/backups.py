@@ -85,7 +85,7 @@ class Backups:
         async with self._hold_slot(observer.turn or asyncio.Event()):
             if order.check or order.share:
                 return await self._check_repository(order, restic, observer)
-            order, left_out = await selection.select(order, self._local.store)
+            order, left_out = await selection.select(order, self._local)
             report = VolumeReport(id=order.id, done=True)
             if order.volumes or order.binds or order.paths or not left_out:
                 report, too_large = await self._back_up_within_limits(order, restic, observer)
@@ -290,14 +290,16 @@ async def _find_single_files(order: BackupOrder, source: Source) -> dict[str, Pa
 async def _remove_secrets(order: BackupOrder, replica: Replica) -> list[str]:
     """From the local copy. Returns a notice for each, because a restore will lack them."""
     found = await secretfiles.find(replica.directory, order.secrets)
+    if not found:
+        return []
     for path in found:
         (replica.directory / path).unlink()
-    if found:
-        await replica.digests()
-    return [
-        f"{path!r} of {order.binds.get(name, name)} was left out, because it has the site's key or credentials"
-        for name, _, path in (path.partition("/") for path in found[:3])
+    await replica.digests()
+    shown = [
+        f"{path!r} of {order.binds.get(name, name)}" for name, _, path in (one.partition("/") for one in found[:3])
     ]
+    more = f" and {len(found) - len(shown)} more" if len(found) > len(shown) else ""
+    return [f"it lacks {', '.join(shown)}{more}, with the site's key or credentials. Keep those outside your data"]
 
 
 async def _shares_disk(order: BackupOrder, trees: Sequence[Path]) -> bool:

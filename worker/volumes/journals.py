@@ -1,4 +1,4 @@
-"""Completes the copy of a SQLite database that is mounted as a single file.
+"""Completes a SQLite database that is mounted as a single file: its copy for a backup, and the file after a task's end.
 
 SQLite keeps committed rows in `FILE-wal`, and the pages that undo a half-written transaction in `FILE-journal`. If only
 FILE is mounted, both are in the container's own file system, and a copy without them lacks rows or is corrupt.
@@ -7,6 +7,7 @@ FILE is mounted, both are in the container's own file system, and a copy without
 import asyncio
 import os
 import shutil
+import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -27,7 +28,7 @@ async def collect(local: LocalVolumes, files: Mapping[str, Path], directory: Pat
     """Copy the journals of the frozen containers into `directory`. `files`: real paths, by their names in the copy."""
     await to_its_end(asyncio.to_thread(remove_tree, directory))
     for name, file in files.items():
-        for pid, destination in await local.list_mounts_of_file(file):
+        for pid, destination in await local.list_mounts_of(file):
             root = Root(Path(f"/proc/{pid}/root"))
             await to_its_end(asyncio.to_thread(_copy_journals, root, destination, directory / name / file.name))
 
@@ -55,16 +56,35 @@ async def apply(files: Mapping[str, Path], directory: Path, copy: Path) -> bool:
             continue
         for journal in journals:
             journal.rename(copy / name / journal.name)
-        command = interpreter.command("worker.volumes.journalhelper", f"/volume/{file.name}")
-        async with sandbox.run_child(command, sandbox.WRITE, writable={"/volume": copy / name}) as child:
-            code, errors = await child.result()
-        if code:
-            raise Internal(f"failed to apply SQLite's journal to the copy of {file}: {programs.first_lines(errors)}")
+        await _recover(file, {"/volume": copy / name})
         for entry in (copy / name).iterdir():
             if entry.name != file.name:
                 entry.unlink()
         has_applied = True
     return has_applied
+
+
+async def apply_leftovers(file: Path, layer: Path, destination: str, ended_ns: int) -> None:
+    """Recover the file itself with the journals in the writable layer of a container that has ended, as its program
+    would at its next start. The next task has another layer. Raises Internal and OSError."""
+    if not await asyncio.to_thread(_is_unchanged_database, file, ended_ns):
+        return  # a journal fits only the state in which its writer has left the file
+    with tempfile.TemporaryDirectory(dir=layer.parent, prefix="journals-") as scratch:
+        await to_its_end(asyncio.to_thread(_copy_journals, Root(layer), destination, Path(scratch, file.name)))
+        if os.listdir(scratch):
+            await to_its_end(_recover(file, {"/volume": Path(scratch), f"/volume/{file.name}": file}))
+
+
+async def _recover(file: Path, mounts: Mapping[str, Path]) -> None:
+    command = interpreter.command("worker.volumes.journalhelper", f"/volume/{file.name}")
+    async with sandbox.run_child(command, sandbox.WRITE, writable=mounts) as child:
+        code, errors = await child.result()
+    if code:
+        raise Internal(f"failed to apply SQLite's journal of {file}: {programs.first_lines(errors)}")
+
+
+def _is_unchanged_database(path: Path, since_ns: int) -> bool:
+    return path.is_file() and path.stat().st_ctime_ns <= since_ns and _is_database(path)
 
 
 def _is_database(path: Path) -> bool:

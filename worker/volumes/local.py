@@ -71,18 +71,19 @@ class LocalVolumes:
             return []
         return [container.id for container, _, path in await self._list_written_paths() if _reaches(path, directories)]
 
-    async def list_mounts_of_file(self, file: Path) -> list[tuple[int, str]]:
-        """For each running container that can write to the file at this real path: its process, and its path there."""
-        return [
-            (self._containers.get(container.id).record.pid, destination)
-            for container, destination, path in await self._list_written_paths()
-            if path == file
-        ]
+    async def list_mounts_of(self, real: Path) -> list[tuple[int, str]]:
+        """For each running container with a writable bind mount of this real path: its process, and its path there."""
+        mounts = []
+        for container, mount, path in await self._list_written_paths():
+            if path == real and mount.type == "bind":
+                with suppress(NotFound):
+                    mounts.append((self._containers.get(container.id).record.pid, mount.destination))
+        return mounts
 
-    async def _list_written_paths(self) -> list[tuple[ContainerSummary, str, Path]]:
-        """Each writable mount of a host's path in a running container: with its destination, and its real source."""
+    async def _list_written_paths(self) -> list[tuple[ContainerSummary, MountPoint, Path]]:
+        """Each writable mount of a host's path in a running container, with its real source."""
         return [
-            (container, mount.destination, await _resolve(source))
+            (container, mount, await _resolve(source))
             for container in await self._containers.list(filters={})
             for mount in container.mounts
             if mount.rw and (source := self._host_path_of(mount))

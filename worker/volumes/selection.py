@@ -17,11 +17,13 @@ from msgspec.structs import replace
 from api.rules.volumes.datamounts import is_data, is_host_path
 from api.types.swarm import Driver, Mount, VolumeOptions
 from api.types.volumeorders import BackupOrder
-from worker.engine.files import pathcalls
+from worker.engine.files import openat2, pathcalls
+from worker.engine.files.descriptors import closing_fd
+from worker.engine.files.root import Root
 from worker.engine.volumes.model import VolumeRecord
 from worker.engine.volumes.pruning import is_plain_directory
-from worker.engine.volumes.store import VolumeStore
 from worker.volumes import filesystems
+from worker.volumes.local import LocalVolumes
 
 _FIRST_LOGIN_UID: Final = 1000
 """The home directory of a system user is often a program's data, as `/var/lib/postgresql` is."""
@@ -35,7 +37,8 @@ class Selection(NamedTuple):
     """By name, why data cannot be copied. It is empty for what is no data."""
 
 
-async def select(order: BackupOrder, store: VolumeStore) -> Selection:
+async def select(order: BackupOrder, local: LocalVolumes) -> Selection:
+    store = local.store
     reasons: dict[str, str | None] = {}
     for name in order.optional:
         if (path := order.binds.get(name)) is not None:
@@ -44,6 +47,9 @@ async def select(order: BackupOrder, store: VolumeStore) -> Selection:
             reasons[name] = _check_volume(record)
     for name, path in order.paths.items():
         reasons[name] = await pathcalls.run(path, partial(_check_path, path, store.root, order.repository.location))
+    for name, path in (order.binds | order.paths).items():
+        if reasons.get(name) is None:
+            reasons[name] = await _check_mounted(path, local)
     left_out = {name: reason for name, reason in reasons.items() if reason is not None}
     selected = replace(
         order,
@@ -52,6 +58,27 @@ async def select(order: BackupOrder, store: VolumeStore) -> Selection:
         paths={name: path for name, path in order.paths.items() if name not in left_out},
     )
     return Selection(selected, left_out)
+
+
+async def _check_mounted(path: str, local: LocalVolumes) -> str | None:
+    """None unless a container has other files than the path. It keeps those that were there at its start, also after
+    the user has moved them away, or mounted a disk over them."""
+    real = Path(await pathcalls.run(path, partial(os.path.realpath, path)))
+    for pid, destination in await local.list_mounts_of(real):
+        if await pathcalls.run(path, partial(_is_other_file, real, Root(Path(f"/proc/{pid}/root")), destination)):
+            return (
+                f"{path} was replaced after its container had started, which still writes to the earlier files. Copy "
+                "them out of the container, or put them back, before it restarts"
+            )
+    return None
+
+
+def _is_other_file(path: Path, container: Root, destination: str) -> bool:
+    try:
+        with container.open_top() as top, closing_fd(mounted := openat2.open_in_root(top, destination, os.O_PATH)):
+            return not os.path.samestat(os.fstat(mounted), path.stat())
+    except OSError:  # the container has ended, or its runtime has a file system of its own
+        return False
 
 
 def _check_volume(record: VolumeRecord) -> str | None:

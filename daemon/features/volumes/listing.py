@@ -84,7 +84,8 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
             # Two services may mount other directories at one path, or one directory at other paths.
             for name, path in backuppolicy.list_data_paths(service, number).items():
                 unlisted = SwarmVolume(name=name, node_id=node_id, node=view.node_name(node_id), driver="bind")
-                entries[name] = rows.setdefault((node_id, path), replace(unlisted, path=path))
+                bound = (entry for entry in entries.values() if entry.path == path)  # a volume with the option `bind`
+                entries[name] = next(bound, None) or rows.setdefault((node_id, path), replace(unlisted, path=path))
             covered = {*backuppolicy.volume_names(service, number), *backuppolicy.bind_sources(service, number)}
             present = (
                 origins.origins_of_slot(view, service, number) if slot is not None and slot.backup is not None else {}

@@ -3,6 +3,8 @@
 import json
 import shutil
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -235,3 +237,24 @@ def test_a_task_does_not_start_without_the_directory_that_had_its_files(project)
     assert not data.exists()
     project.deploy("lost", flag)
     assert containers(project, "lost_db")
+
+
+WRITER = """
+import sqlite3, time
+database = sqlite3.connect("/app.db", autocommit=True)
+database.executescript("PRAGMA journal_mode=wal; CREATE TABLE IF NOT EXISTS starts (n); INSERT INTO starts VALUES (1)")
+print("start", *database.execute("SELECT count(*) FROM starts").fetchone(), flush=True)
+time.sleep(86400)
+"""
+
+
+def test_a_single_sqlite_file_keeps_the_rows_in_the_journal_of_a_killed_task(project):
+    python = Path(sys.executable).resolve()
+    (project.directory / "app.db").touch()
+    programs = [f"{path}:{path}:ro" for path in {"/usr", "/lib", "/lib64", str(python.parents[1])}]
+    write_file(project, db={"command": [str(python), "-Ic", WRITER], "volumes": ["./app.db:/app.db", *programs]})
+    project.deploy("journal")
+    until(lambda: "start 1" in project.command("logs", "journal_db"), what="the first row")
+    project.command("restart", "journal_db")
+    until(lambda: project.command("logs", "journal_db").count("start ") == 2, what="the second row")
+    assert "start 2" in project.command("logs", "journal_db"), "the first task's row is lost"

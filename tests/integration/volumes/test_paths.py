@@ -30,6 +30,22 @@ async def restore_to(node, location, snapshot, name, path):
     await node.restores.restore_directory(order(location).repository, wanted)
 
 
+def mount_in_this_process(monkeypatch, node, destination):
+    async def list_mounts_of(_):
+        return [(os.getpid(), str(destination))]
+
+    monkeypatch.setattr(node.local, "list_mounts_of", list_mounts_of)
+
+
+async def test_a_path_that_was_replaced_below_its_container_is_lacking(node, location, tmp_path, monkeypatch):
+    for name in ("data", "data.old"):
+        (tmp_path / name).mkdir()
+    mount_in_this_process(monkeypatch, node, tmp_path / "data.old")
+    made = await node.backups.run(order(location, volumes=[], binds={"data": str(tmp_path / "data")}))
+    assert not made.snapshot, "the newest snapshot has other files than the service"
+    assert "was replaced" in made.lacking["data"]
+
+
 async def test_a_single_file_is_restored_as_a_file(node, location, tmp_path):
     (file := tmp_path / "app.db").write_bytes(os.urandom(20 << 20))
     (tmp_path / "neighbor").write_text("not mounted")
@@ -51,10 +67,7 @@ async def test_a_single_sqlite_file_has_exactly_the_committed_rows(node, locatio
     """This process stands for the container, which has the journals."""
     file = tmp_path / "app.db"
 
-    async def list_mounts_of_file(_):
-        return [(os.getpid(), str(file))]
-
-    monkeypatch.setattr(node.local, "list_mounts_of_file", list_mounts_of_file)
+    mount_in_this_process(monkeypatch, node, file)
     with closing(sqlite3.connect(file, autocommit=True)) as database:
         database.executescript(f"PRAGMA journal_mode={mode}; PRAGMA cache_size=1; CREATE TABLE rows (text)")
         database.executemany("INSERT INTO rows VALUES (?)", [("committed" * 400,)] * 50)
