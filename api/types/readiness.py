@@ -97,6 +97,8 @@ class ResponseCheck(Record, frozen=True, kw_only=True):
     """Of a task that serves. Without one it is `address`, so a node that lacks `old_status` finds no difference."""
     pages: list[ComparedPage]
     """Empty without a route. The node then compares the ports (`worker.exec.portcomparison`)."""
+    hosts: list[str] = []
+    """Without a route: host names of the stack, for a program that refuses a request without one."""
     is_alone: bool = False
     """No other task serves, so requests wait while this one is held."""
     grace_s: int = 0

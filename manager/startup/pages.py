@@ -1,6 +1,7 @@
 """The requests that go straight to a task with a route, as the HTTP proxy would send them. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 from urllib.parse import urljoin
 
 from msgspec.structs import replace
@@ -9,6 +10,7 @@ from api.rules.labels import httplabels
 from api.rules.labels.httplabels import HttpLabels
 from api.rules.rollout.addresses import BEHIND_ACCESS_RULE
 from api.types.httpproxy import HttpBackend
+from api.types.labels import STACK_LABEL
 from api.types.objects import Service, Task
 from api.types.readiness import NO_SERVER_ERROR, ComparedPage, PageRequest
 from api.types.stacks import StackRevision
@@ -16,6 +18,9 @@ from manager.httpproxy.routes import config_of, routed_services
 from manager.startup import versions
 from manager.startup.serving import is_serving
 from manager.store.view import View
+
+HOSTS_MAX: Final = 5
+"""Each one is stored in the task, and may cost a request."""
 
 
 def choose_direct_request(view: View, service: Service, route: HttpLabels, host: str) -> tuple[str, PageRequest] | None:
@@ -59,6 +64,13 @@ def list_pages(view: View, service: Service, task: Task, old: Task) -> Iterator[
                 is_protected=is_protected,
             )
             break
+
+
+def list_stack_hosts(view: View, service: Service) -> list[str]:
+    """The host names that a front end in the service's stack may pass on to it."""
+    stack = service.spec.labels.get(STACK_LABEL)
+    routes = (route for other, route in routed_services(view) if other.spec.labels.get(STACK_LABEL) == stack)
+    return sorted({host for route in routes for host in route.hosts if _reaches_tasks(route, host)})[:HOSTS_MAX]
 
 
 def with_old_status(page: ComparedPage, service: Service, revision: StackRevision) -> ComparedPage:

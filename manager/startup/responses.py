@@ -23,7 +23,7 @@ from base.clock import NS
 from manager.spec import updatestatus
 from manager.startup import exemptions, versions
 from manager.startup.order import waits_for
-from manager.startup.pages import find_address, list_pages, with_old_status
+from manager.startup.pages import find_address, list_pages, list_stack_hosts, with_old_status
 from manager.startup.serving import is_serving
 from manager.store.view import View
 from manager.updates import canary
@@ -53,6 +53,7 @@ def choose_response_check(view: View, service: Service, task: Task, now: int) ->
         address=find_address(task, network_id),
         old_address=find_address(old if examples else task, network_id),
         pages=pages,
+        hosts=[] if has_route else list_stack_hosts(view, service),
         grace_s=exemptions.choose_grace_s(view, service, now),
     )
     if not (pages if has_route else old.status.listens) or not check.address or not check.old_address:

@@ -132,7 +132,7 @@ class NetworkApi(Protocol):
 
     async def request_status(self, address: str, request: PageRequest) -> int: ...
 
-    async def request_port(self, container_id: str, address: str, port: int) -> int: ...
+    async def request_port(self, container_id: str, address: str, port: int, host: str) -> int: ...
 
     async def tcp_listeners(self, container_id: str) -> list[Listener]: ...
 
@@ -237,8 +237,8 @@ class EngineAdapter:
     async def request_status(self, address: str, request: PageRequest) -> int:
         return await self._networks.request_status(address, request)
 
-    async def request_port(self, container_id: str, address: str, port: int) -> int:
-        return await self._networks.request_port(container_id, address, port)
+    async def request_port(self, container_id: str, address: str, port: int, host: str) -> int:
+        return await self._networks.request_port(container_id, address, port, host)
 
     async def tcp_listeners(self, container_id: str) -> list[Listener]:
         return await self._networks.tcp_listeners(container_id)

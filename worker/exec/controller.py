@@ -101,8 +101,8 @@ class TaskEngine(Protocol):
         """The status with which the task at this address of the ingress network responds to the HTTP proxy."""
         ...
 
-    async def request_port(self, container_id: str, address: str, port: int) -> int:
-        """The status of `/` at this port, for a request from the container."""
+    async def request_port(self, container_id: str, address: str, port: int, host: str) -> int:
+        """The status of `/` at this port, for a request from the container. `host`: its header, if any."""
         ...
 
     async def tcp_listeners(self, container_id: str) -> list[Listener]:

@@ -122,7 +122,7 @@ class Networks:
 
         return await pagerequest.follow(request, fetch)
 
-    async def request_port(self, container_id, address, port):
+    async def request_port(self, container_id, address, port, host=""):
         status = self._respond(address, SimpleNamespace(port=port), "")
         return 0 if status == visitors.HANGS else status
 

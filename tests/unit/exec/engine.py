@@ -89,7 +89,7 @@ class FakeEngine:
     async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
         return self.closed
 
-    async def request_port(self, container_id: str, address: str, port: int) -> int:
+    async def request_port(self, container_id: str, address: str, port: int, host: str) -> int:
         return 200
 
     async def request_status(self, address: str, request: PageRequest) -> int:

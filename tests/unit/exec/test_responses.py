@@ -22,7 +22,7 @@ from api.types.readiness import (
 from api.types.stacks import StackRevision
 from api.types.swarm import NetworkSpec
 from base.clock import NS
-from manager.startup.pages import with_old_status
+from manager.startup.pages import list_stack_hosts, with_old_status
 from manager.startup.responses import choose_response_check
 from tests.unit.manager import make
 from tests.unit.manager.test_site import view_of
@@ -314,11 +314,36 @@ async def test_a_few_bad_responses_of_the_old_version_do_not_end_the_hold(bad_re
 async def test_only_a_new_5xx_holds_a_task_without_a_route(old, new, is_held, requests):
     sent, listeners = [], [Listener(protocol="tcp", address=address, port=8000) for address in ("0.0.0.0", "::")]
 
-    async def request_port(container_id, address, port):
+    async def request_port(container_id, address, port, host):
+        assert not host
         sent.append(address)
         return old if address == "old" else new
 
-    ports = PortComparison(replace(CHECK, pages=[]), request_port)
+    ports = PortComparison(replace(CHECK, pages=[], hosts=["shop.test"]), request_port)
     errors = [await ports.find_error("c1", listeners) for _ in range(2)]
     assert errors == [PageError("port 8000", new, old) if is_held else None] * 2
     assert sent == requests
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(
+    ("old", "new", "is_held"), [(200, 500, True), (200, 200, False), (500, 500, False), (400, 400, False)]
+)
+async def test_a_program_that_refuses_a_request_without_a_host_name_gets_one(old, new, is_held):
+    async def request_port(container_id, address, port, host):
+        return 400 if host != "shop.test" else old if address == "old" else new
+
+    ports = PortComparison(replace(CHECK, pages=[], hosts=["admin.test", "shop.test", "www.test"]), request_port)
+    error = await ports.find_error("c1", [Listener(protocol="tcp", address="0.0.0.0", port=8000)])
+    assert error == (PageError("port 8000", new, old) if is_held else None)
+
+
+def test_only_host_names_that_reach_tasks_of_the_same_stack_are_tried():
+    def service_with(name, labels):
+        service = make.service(1)
+        return replace(service, id=name, spec=replace(service.spec, name=name, labels=labels))
+
+    app = service_with("app", labels_of({}))
+    front = service_with("front", labels_of(ROUTE | {"host": "www.shop.test,shop.test", "redirect": "shop.test"}))
+    blog = service_with("blog", labels_of(ROUTE | {"host": "blog.test"}) | {STACK_LABEL: "blog"})
+    assert list_stack_hosts(view_of(app, front, blog), app) == ["shop.test"]

@@ -123,7 +123,7 @@ async def test_a_server_of_http2_responds_and_a_closed_port_gives_502():
     ("response", "expected"),
     [(b"HTTP/1.1 500 Oops\r\n\r\n", 500), (b"-ERR unknown command\r\n", NO_RESPONSE), (b"", NO_RESPONSE)],
 )
-async def test_a_port_of_unknown_protocol_gets_no_host_header(response, expected):
+async def test_a_port_of_unknown_protocol_gets_a_host_header_only_on_request(response, expected):
     requests = []
 
     async def serve(reader, writer):
@@ -133,6 +133,8 @@ async def test_a_port_of_unknown_protocol_gets_no_host_header(response, expected
 
     async with await asyncio.start_server(serve, "127.0.0.1") as server:
         port = server.sockets[0].getsockname()[1]
-        assert await pagerequest.request_port(None, "127.0.0.1", port) == expected
-    assert requests == [b"GET / HTTP/1.0\r\n\r\n"]
-    assert await pagerequest.request_port(None, "127.0.0.1", port) == 502
+        assert await pagerequest.request_port(None, "127.0.0.1", port, "") == expected
+        assert await pagerequest.request_port(None, "127.0.0.1", port, "shop.test") == expected
+    assert requests[0] == b"GET / HTTP/1.0\r\n\r\n"
+    assert requests[1].startswith(b"GET / HTTP/1.1\r\nHost: shop.test\r\n")
+    assert await pagerequest.request_port(None, "127.0.0.1", port, "") == 502

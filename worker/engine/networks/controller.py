@@ -274,12 +274,12 @@ class NetworkController:
             return HTTPStatus.BAD_GATEWAY.value
         return await pagerequest.request_status(Path(record.netns), address, request)
 
-    async def request_port(self, container_id: str, address: str, port: int) -> int:
+    async def request_port(self, container_id: str, address: str, port: int, host: str) -> int:
         """See `pagerequest.request_port`. The request comes from the container, which reaches its networks' tasks."""
         record = self._sandbox_store.get(container_id)
         if record is None or not record.netns:
             return HTTPStatus.BAD_GATEWAY.value
-        return await pagerequest.request_port(Path(record.netns), address, port)
+        return await pagerequest.request_port(Path(record.netns), address, port, host)
 
     async def tcp_listeners(self, container_id: str) -> list[Listener]:
         """See `httpport.tcp_listeners`. Empty if the container has just ended."""

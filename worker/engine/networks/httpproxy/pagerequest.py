@@ -22,15 +22,17 @@ async def request_status(namespace: Path, address: str, request: PageRequest) ->
     return await follow(request, partial(_fetch_head, namespace, address, request))
 
 
-async def request_port(namespace: Path, address: str, port: int) -> int:
+async def request_port(namespace: Path, address: str, port: int, host: str) -> int:
     """For a task without a route. Returns the status of `/`: 502 without a connection, as a proxy gives, and
-    `NO_RESPONSE` if the program does not respond in HTTP."""
+    `NO_RESPONSE` if the program does not respond in HTTP. `host`: empty unless the port is known to speak HTTP."""
     try:
         streams = await _connect(namespace, address, port)
     except OSError:  # also a timeout
         return HTTPStatus.BAD_GATEWAY.value
     try:
         async with asyncio.timeout(RESPONSE_S):
+            if host:
+                return (await heads.exchange_http1(streams, host, "/", [("user-agent", USER_AGENT)])).status
             return (await heads.exchange_bare(streams)).status
     except OSError, ValueError:
         return NO_RESPONSE
