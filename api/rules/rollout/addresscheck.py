@@ -176,7 +176,7 @@ def find_broken_addresses(decision: Decision) -> Fail | None:
 
 def _find_untouched_cause(decision: Decision) -> set[str]:
     """Returns the deployment's only change, if it stays just because it may have upgraded its files, and has not.
-    Untouched data alone is not enough: Redis writes its new format when it stops, and may not be at fault."""
+    Untouched data alone is not enough: any program may write when it stops, so no other cause must be possible."""
     changed = {name for name, facts in decision.facts.items() if facts.is_changed} | decision.terms.removed
     if len(changed) != 1 or not changed <= decision.state.restorable & decision.facts.keys():
         return set()

@@ -118,7 +118,11 @@ class Decision:
 
     def is_data_untouched(self, name: str) -> bool:
         """Whether the earlier version would find its data as it has left it."""
-        return not self.facts[name].is_inherited and self.ask(Question.UNTOUCHED_DATA, name)
+        facts = self.facts[name]
+        # No search shows what the rollback's own stop will write. Redis saves its new format only then.
+        if facts.has_database_image and facts.may_upgrade_files:
+            return False
+        return not facts.is_inherited and self.ask(Question.UNTOUCHED_DATA, name)
 
     def counts_crashes(self) -> bool:
         return any(self.facts[name].counts_crashes for name in self.state.services)

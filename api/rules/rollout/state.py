@@ -34,6 +34,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     has_data: bool = False
     may_upgrade_files: bool = False
     """It has data and another image. The old version of a database may damage what the new one has written."""
+    has_database_image: bool = False
     failure_action: str = "rollback"
     max_failure_ratio: float = 0.0
     replicas: int = 1

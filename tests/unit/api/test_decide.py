@@ -390,6 +390,14 @@ ROWS = {
         (40, 45),
         500,
     ),
+    "nor if it is a known database, which may write its new format when it stops": Row(
+        {"web": Program(Service()), "app": Program(replace(DATABASE, has_database_image=True), is_data_untouched=True)},
+        WORKED,
+        [("Fail", BROKEN), ("down", Code.UPGRADED_FILES)],
+        (20, 45),
+        500,
+        "app",
+    ),
     "nor if an earlier deployment may have touched it": Row(
         {"web": Program(Service()), "app": Program(replace(DATABASE, is_inherited=True), is_data_untouched=True)},
         WORKED,

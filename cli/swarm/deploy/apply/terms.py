@@ -8,13 +8,13 @@ from api.rules.labels import httplabels
 from api.rules.rollout.addresses import list_renamed
 from api.rules.rollout.state import Service, Terms
 from api.types.labels import CANARY, SCHEDULE
-from api.types.mountsharing import has_writable_data
+from api.types.mountsharing import has_writable_data, repository_of
 from api.types.stacks import Result, RevisionView
 from api.types.swarm import MONITOR_NS, ServiceSpec, UpdateConfig
 from api.types.volumelocations import SHARE_LABEL
 from base.clock import NS
 from cli.swarm.deploy.apply.interruptions import has_spec
-from cli.swarm.deploy.model import IMAGE_ID, mounts_of
+from cli.swarm.deploy.model import DATABASE_IMAGES, IMAGE_ID, mounts_of
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job
 from cli.swarm.deploy.plan.revert import is_migration
@@ -169,6 +169,7 @@ class Scope:
             has_route=bool(httplabels.routes(spec.labels)),
             has_data=has_writable_data(mounts_of(spec)),
             may_upgrade_files=_may_upgrade_files(spec, self._earlier),
+            has_database_image=repository_of(spec.task_template) in DATABASE_IMAGES,
             failure_action="rollback" if spec.mode.is_job else config.failure_action or "pause",
             max_failure_ratio=config.max_failure_ratio,
             replicas=replicas_of(spec, plan.current.get(name)),

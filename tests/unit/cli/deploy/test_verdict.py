@@ -183,6 +183,12 @@ def test_a_service_with_data_stays_if_any_version_to_which_it_may_return_has_ano
     assert not Scope(plan, [new]).list_terms(600, None).services["s_db"].may_upgrade_files
 
 
+@pytest.mark.parametrize(("image", "is_database"), [("redis:7", True), ("app:7", False)])
+def test_the_terms_tell_a_databases_image(image, is_database):
+    plan = Plan(stack=stack_of({"db": DATA | {"image": image}})[0], current={})
+    assert Scope(plan, []).list_terms(600, None).services["s_db"].has_database_image is is_database
+
+
 @pytest.mark.parametrize(
     ("order", "shares", "expected"),
     [("start-first", "true", {"s_api"}), ("start-first", "false", set()), ("stop-first", "true", set())],
