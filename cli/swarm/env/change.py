@@ -15,17 +15,22 @@ from api.rules.stacks.values import FILE_BYTES_MAX, check_value
 from api.rules.wording.commits import describe_mixture
 from api.types.stacks import Origin, RevisionBody, StackHistory
 from api.types.swarm import ServiceSpec
+from api.types.swarm_views import ServiceView
 from api.types.system import SystemInfo
 from api.types.values import Field, Value, ValuesBody
 from cli import output
+from cli.swarm.common.connection import service_path
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy import origin
 from cli.swarm.deploy.apply.interruptions import find_interrupted
 from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.flags import manager_info, read_options
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock
 from cli.swarm.deploy.options import Options
+from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.revert import has_same_tasks, is_migration
 from cli.swarm.deploy.plan.specstack import build_stack
+from cli.swarm.deploy.progress import is_stuck
 from cli.swarm.deploy.selection import select_services
 from cli.swarm.deploy.swarm import services_of
 from cli.swarm.deploy.values import requests
@@ -35,7 +40,7 @@ from cli.swarm.deploy.values.restore import find_passwords, list_keys, restore_v
 from cli.swarm.deploy.values.rollout import fetch_versions
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key
 from cli.swarm.env import names, unfinished
-from cli.swarm.env.jobs import with_waits_for_jobs
+from cli.swarm.env.jobs import find_awaited_jobs, with_waits_for_jobs
 from cli.swarm.env.reading import stack_of
 
 
@@ -216,7 +221,19 @@ class _Change:
                 f"the values are applied, but the deployment of revision {earlier_deployment.number} has not "
                 "succeeded. To complete it, run shoal deploy"
             )
-        return deployment.carry_out(deployment.planner.plan(stack, current, []), revision, atomic=True)
+        plan = deployment.planner.plan(stack, current, [])
+        self._refuse_failed_job(plan)
+        return deployment.carry_out(plan, revision, atomic=True)
+
+    def _refuse_failed_job(self, plan: Plan) -> None:
+        """The wait would never end. A job that does not use the values would only fail again."""
+        for job, waiting in sorted(find_awaited_jobs(plan).items()):
+            view = call_with_retries(partial(self._client.get, service_path(plan.current[job].id), ServiceView))
+            if call_with_retries(partial(is_stuck, self._client, view)):
+                raise InvalidArgument(
+                    f"nothing was changed, because {waiting} would wait for the job {job}, which has failed. First "
+                    f"deploy a version in which it succeeds, or run shoal rollback {self._stack}"
+                )
 
 
 def _refuse_waiting_canary(changed: Sequence[ServiceSpec], history: StackHistory) -> None:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from api.types.labels import AFTER, DEPENDS_ON
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
+from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.revert import is_migration
 from cli.swarm.deploy.plan.specstack import dependencies_of
 
@@ -25,6 +26,18 @@ def with_waits_for_jobs(stack: str, specs: Sequence[ServiceSpec], history: Stack
         ]
         result.append(replace(spec, labels=spec.labels | {AFTER: ",".join([*present, *missing])}) if missing else spec)
     return result
+
+
+def find_awaited_jobs(plan: Plan) -> dict[str, str]:
+    """Returns the jobs that new tasks wait for and that the plan does not run, each with a service that waits."""
+    planned = {service.spec.name: service.spec for service in plan.stack.services}
+    jobs = {name for name, service in plan.current.items() if is_migration(service.spec)} - planned.keys()
+    return {
+        job: waiting
+        for waiting in sorted(plan.replaced - plan.stopped)
+        for name in (entry.partition(":")[0].strip() for entry in dependencies_of(planned[waiting]))
+        for job in jobs & {name, f"{plan.stack.name}_{name}"}
+    }
 
 
 def _list_declared(spec: ServiceSpec, revisions: Sequence[RevisionView]) -> list[str]:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from tests.simulation.system import disasters, verdicts, visitors
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.degraded import deploy, start_with
-from tests.simulation.system.project import STACK
+from tests.simulation.system.project import STACK, Service
 from tests.simulation.system.takeovers import after_updates
 from tests.simulation.system.user import CALM_S
 from tests.simulation.system.valuesteps import (
@@ -95,6 +95,25 @@ async def a_late_crash_does_not_take_a_new_value_back(user):
         assert command.status == 0, command.output
 
 
+async def no_value_waits_for_a_failed_job(user):
+    world, job = user.world, Service("migrate", "job", restart="no")
+    web = replace(verdicts.WEB, depends_on=("migrate",))
+    await start_with(user, job, web)
+    async with storing_values(user):
+        await set_value(user, "second")
+        working = world.project
+        world.project = working.with_changed(job, build=2, broken=True)
+        assert (await world.shoal("deploy")).status == 1
+        command = await world.shoal("env", "set", "API_KEY=third", f"--stack={STACK}")
+        assert command.status == 1, command.output
+        assert "the job shop_migrate, which has failed" in command.output, command.output
+        await check(user, "second")
+        command = await world.shoal("rollback", STACK)
+        assert command.status == 0, command.output
+        await set_value(user, "third")
+        world.project = working
+
+
 CASES = {
     case.__name__: case
     for case in (
@@ -102,6 +121,7 @@ CASES = {
         the_leader_judges_a_value_whose_client_is_killed,
         errors_after_a_new_value_count_from_the_end_of_the_watch,
         a_late_crash_does_not_take_a_new_value_back,
+        no_value_waits_for_a_failed_job,
         a_host_stays_down,
         all_hosts_are_lost,
     )
