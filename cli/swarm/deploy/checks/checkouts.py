@@ -7,6 +7,7 @@ import socket
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -20,6 +21,9 @@ from cli.swarm.deploy.checks.privatevalues import SECRET, PrivateField
 from cli.swarm.deploy.model import Stack, service_name
 from cli.swarm.deploy.notes import Loss
 from cli.swarm.deploy.swarm import Json
+
+SEVERAL: Final = "several"
+"""As `Origin.checkout`: no single clone has all the live values, so each one is compared."""
 
 
 def find_last_from_file(history: StackHistory) -> RevisionView | None:
@@ -74,8 +78,8 @@ class CheckoutCheck:
         recorded: dict[str, list[str]] = {}
         for field in sorted({(field.service, field.name) for field in fields}):
             recorded.setdefault(field[0], []).append(field[1])
+        unselected = {spec.name for spec in stack.unselected}
         if last is not None:
-            unselected = {spec.name for spec in stack.unselected}
             recorded |= {name: names for name, names in last.origin.private_fields.items() if name in unselected}
         self.origin = replace(self.origin, checkout=identify(target, self._project.directory), private_fields=recorded)
         if last is None or self._is_same_checkout(last, target):
@@ -88,7 +92,16 @@ class CheckoutCheck:
         values = self._project.variables({field.variable for field in fields} - {""})
         planned = {service.spec.name: service.spec for service in stack.services}
         replaced = list(privatevalues.find_replaced(fields, self._present, planned, values))
-        self.losses += privatevalues.describe_other_clone(replaced, last.user)
+        self.losses += privatevalues.describe_other_clone(replaced, self._find_owner(last))
+        # The other services keep the values of the earlier clone. Release 0.10.0 has recorded neither it nor them.
+        if unselected and (not last.origin.checkout or unselected & last.origin.private_fields.keys()):
+            self.origin = replace(self.origin, checkout=SEVERAL if replaced else last.origin.checkout or SEVERAL)
+
+    def _find_owner(self, last: RevisionView) -> str:
+        """Another user may have deployed selected services since."""
+        if last.origin.checkout in ("", SEVERAL):
+            return last.user
+        return next(one.user for one in self._history.revisions if one.origin.checkout == last.origin.checkout)
 
     def _is_same_checkout(self, last: RevisionView, target: Target) -> bool:
         if last.origin.checkout:

@@ -18,7 +18,7 @@ def find_refusals(
     stack: Stack, present: Iterable[ServiceSpec], try_ports: Callable[[list[str]], Sequence[NodeFirewall]]
 ) -> Iterator[str]:
     """`try_ports`: asks the nodes' firewalls about ports such as `5432/tcp`."""
-    known = {(port.published_port, port.target_port) for spec in present for port in _ports_of(spec)}
+    known = {(port.published_port, port.target_port) for spec in present for port in _list_open_ports(spec)}
     new = [
         (service.spec.name, port)
         for service in stack.services
@@ -46,6 +46,13 @@ def _filters(node: NodeFirewall, port: PortConfig) -> bool:
 
 def _name_of(port: PortConfig) -> str:
     return f"{port.published_port or ANY_DYNAMIC}/{port.protocol}"
+
+
+def _list_open_ports(spec: ServiceSpec) -> list[PortConfig]:
+    """A port on chosen addresses is not open to everyone yet."""
+    values = publishing.values_by_port(spec.labels)
+    limited = {number for number, value in values.items() if not publishing.is_everywhere(value)}
+    return [port for port in _ports_of(spec) if port.published_port not in limited]
 
 
 def _ports_of(spec: ServiceSpec) -> list[PortConfig]:

@@ -4,6 +4,8 @@ No commit shows such a value, so a developer's `.env` would replace production's
 bring a revoked one back.
 """
 
+import fnmatch
+import glob
 import os
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -85,11 +87,16 @@ def find_replaced(
         if field.service not in present or field.service not in planned:
             continue
         old, new = (read_field(specs[field.service], field.name) for specs in (present, planned))
-        value = values.get(field.variable, "")
-        # A commit may have changed only the text around the variable.
-        is_around = old is not None and bool(value) and value != new and value in old
-        if old and old != new and not is_around:
+        if old and old != new and not _is_change_around(values.get(field.variable, ""), old, new or ""):
             yield field
+
+
+def _is_change_around(value: str, old: str, new: str) -> bool:
+    """Whether a commit has changed only the text around a variable. A short value, such as `postgres`, can also occur
+    elsewhere in the old text, so it is not enough to find it there."""
+    if not value or value not in old:
+        return False
+    return not fnmatch.fnmatchcase(old, "*".join(map(glob.escape, new.split(value))))
 
 
 def describe_other_clone(replaced: Collection[PrivateField], user: str) -> Iterator[Loss]:

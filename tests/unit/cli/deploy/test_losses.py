@@ -1,11 +1,15 @@
 """The losses and leaks of a plan that need confirmation, or are refused."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from api.types.firewall import FilteredPort, NodeFirewall
-from api.types.stacks import Origin, SetVariable
+from api.types.stacks import Origin, Result, RevisionView, SetVariable, StackHistory
 from api.types.swarm import ContainerSpec, SecretReference, ServiceSpec, TaskSpec
-from cli.swarm.deploy.checks import databaseports, privatevalues
+from cli.swarm.common.compose import Project
+from cli.swarm.deploy.checks import checkouts, databaseports, privatevalues
+from cli.swarm.deploy.model import Stack, StackService
 from tests.unit.data.stacks import stack_of
 
 WEB = {
@@ -43,6 +47,11 @@ def test_a_changed_or_dropped_private_value_is_found():
     assert replaced(web(token="test"), TOKEN="test") == ["TOKEN"]
 
 
+@pytest.mark.parametrize("key", ["db", "host", "i"])
+def test_also_if_the_new_value_occurs_elsewhere_in_the_live_text(key):
+    assert replaced(web(LIVE | {"URL": f"db://{key}@host"}), KEY=key) == ["KEY"]
+
+
 @pytest.mark.parametrize("change", [{}, {"URL": "db://live@other"}, {"RELEASE": "2"}, {"FIXED": "1"}, {"GONE": None}])
 def test_a_committed_change_and_a_new_tag_are_none(change):
     assert not replaced(web(LIVE | change))
@@ -55,6 +64,30 @@ def test_a_rollback_asks_only_for_the_recorded_fields():
 
     assert "drops LOGIN, the secret s_key," in losses(web(LIVE | {"LOGIN": "off"}, secret="s_key-0"))
     assert not losses(web(LIVE | {"RELEASE": "0"}))
+
+
+def deploy_from(directory, history, user, specs, unselected=()):
+    """Adds the revision to `history`, and returns the losses. The clone's untracked file is the secret of s_web."""
+    project = Project("s", {}, files=[str(directory / user / "compose.yaml")])
+    project.directory.mkdir(exist_ok=True)
+    stack = Stack(name="s", services=[StackService(spec=spec, after=[]) for spec in specs], unselected=list(unselected))
+    check = checkouts.CheckoutCheck(project, stack, {"s_web": web()}, history, Origin(files=["compose.yaml"]))
+    config = {"secrets": {"key": {"file": str(project.directory / "key")}}}
+    check.compare_private_values(config, [], SimpleNamespace(tls=None))
+    number = len(history.revisions) + 1
+    history.revisions.append(
+        RevisionView(number=number, time="", user=user, result=Result.SUCCEEDED, origin=check.origin)
+    )
+    return " ".join(check.losses)
+
+
+@pytest.mark.parametrize(("user", "is_asked"), [("bob", True), ("ann", False)])
+def test_selected_services_do_not_make_a_clone_the_owner_of_the_others_values(tmp_path, user, is_asked):
+    history, front = StackHistory(), ServiceSpec(name="s_front")
+    assert not deploy_from(tmp_path, history, "ann", [web(), front])
+    assert not deploy_from(tmp_path, history, "bob", [front], unselected=[web()])
+    losses = deploy_from(tmp_path, history, user, [web(secret="s_key-2"), front])
+    assert ("the secret s_key, which ann has deployed" in losses) if is_asked else not losses
 
 
 CLOSED = NodeFirewall(node="a", filtered=[FilteredPort(port="5432/tcp")])
@@ -76,3 +109,11 @@ def test_no_other_port_is_tried():
     running = [database().services[0].spec]
     for stack, present in ((database(), running), (database(host_ip="0.0.0.0"), []), (database("nginx"), [])):
         assert not [*databaseports.find_refusals(stack, present, pytest.fail)]
+
+
+def test_a_port_that_loses_its_address_is_new_unless_it_was_open_to_everyone():
+    local, everywhere = ([database(host_ip=address).services[0].spec] for address in ("127.0.0.1", "0.0.0.0"))
+    (text,) = databaseports.find_refusals(database(), local, lambda _: [OPEN])
+    assert "to everyone on b" in text
+    assert not [*databaseports.find_refusals(database(host_ip="127.0.0.1"), local, pytest.fail)]
+    assert not [*databaseports.find_refusals(database(), everywhere, pytest.fail)]
