@@ -3,9 +3,14 @@
 import json
 import os
 
+import pytest
 import yaml
 
+from api.errors import InvalidArgument
+from api.types.values import Layout, ValuesView
 from cli.swarm.common.compose import Project
+from cli.swarm.deploy.values.checkout import Checkout
+from cli.swarm.deploy.values.stored import Stored
 
 MERGED = """\
 name: shop
@@ -50,6 +55,21 @@ def test_only_the_other_warnings_are_shown(tmp_path, monkeypatch, capsys):
     (other,) = capsys.readouterr().err.splitlines()
     assert other.endswith("something else")
     assert project.list_unset() == ["Swarm"]
+
+
+def test_an_import_without_its_env_file_begins_with_that_cause_and_does_not_advise_itself(tmp_path, monkeypatch):
+    project_in(tmp_path, monkeypatch)
+    (tmp_path / "merged").write_text("services: {web: {image: app, env_file: .env}}")
+    (tmp_path / "docker").write_text(
+        f'#!/bin/sh\ncase "$*" in *version*) exit ;; esac\ncat {tmp_path}/warnings >&2\necho no .env >&2\nexit 1\n'
+    )
+    files = [str(tmp_path / "merged")]
+    stored = Stored(ValuesView(layout=Layout(files=["merged"], variable_files=[".env"])))
+    checkout = Checkout("shop", os.environ, stored, root=tmp_path, files=files, profiles=[])
+    with pytest.raises(InvalidArgument, match=r"^cannot read the Compose file: no \.env\n") as raised:
+        checkout.load([], is_import=True)
+    assert "shoal env" not in raised.value.message
+    assert "level=" not in raised.value.message
 
 
 def test_a_build_gets_the_file_without_those_keys_and_otherwise_unchanged(tmp_path, monkeypatch):
