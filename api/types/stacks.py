@@ -93,6 +93,16 @@ class Failure(Api, kw_only=True):
     """The services that it would have changed next."""
 
 
+class ValueSpan(Spec, frozen=True, kw_only=True):
+    """Where a variable's value is in a field of `Origin.private_fields`. A digest could give a weak password away."""
+
+    service: str
+    field: str
+    variable: str
+    start: int = 0
+    end: int = 0
+
+
 class Origin(Spec, frozen=True, kw_only=True):
     """Where a deployment comes from, beside its commit. Clients before 0.7.0 send none."""
 
@@ -124,6 +134,8 @@ class Origin(Spec, frozen=True, kw_only=True):
     """A digest of the client's certificate, or else of its user, host and directory. Not with stored values."""
     private_fields: dict[str, list[str]] = {}
     """By service, the names of the variables and secrets that have values from untracked files."""
+    value_spans: list[ValueSpan] = []
+    """A field has those of all its private variables, or none."""
 
 
 class StackRevision(Record, frozen=True, kw_only=True):

@@ -82,6 +82,8 @@ def limit_origin(origin: Origin) -> Origin:
         root_commits=limit_names(origin.root_commits),
         checkout=_truncate_to_bytes(origin.checkout, NAME_BYTES_MAX),
         private_fields=_limit_private_fields(origin.private_fields),
+        # A part of them would pass for all.
+        value_spans=origin.value_spans if len(encode(origin.value_spans)) <= VARIABLES_BYTES_MAX else [],
     )
 
 

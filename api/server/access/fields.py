@@ -247,6 +247,7 @@ FIELDS: Final[dict[str, Fields]] = {
         RootCommits=hide_entries,
         Checkout=hide_all,
         PrivateFields=hide_entries,
+        ValueSpans=hide_entries,
     ),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "

@@ -94,6 +94,7 @@ class FilePhases:
         self._reader = reader
         self._promotion = None if options.images_from is None else Promotion(client, options.images_from)
         self._variables: list[SetVariable] = []
+        self._values: Mapping[str, str] = {}
         self._empty_variables: list[str] | None = None
         self._tags = tags.PresentTags(ImageLookups(client))
         self._pinned: list[ServiceSpec] = []
@@ -133,7 +134,7 @@ class FilePhases:
         Returns the variables to store with the deployment."""
         current = self._before_build
         allowed = [*self._options.allow_unset, *(self._reader.unset_names if self._reader is not None else ())]
-        self._variables, self._empty_variables, notes = check_variables(
+        self._variables, self._empty_variables, notes, self._values = check_variables(
             self._project, self._config, stack, current, history, allowed
         )
         self._planner.notes += notes
@@ -288,7 +289,7 @@ class FilePhases:
         check = checkouts.CheckoutCheck(self._project, stack, present, history, self.revision.origin)
         check.compare_repository(has_commit=bool(self.revision.commit))
         if self._reader is None:
-            check.compare_private_values(self._config, self._variables, self._client.target)
+            check.compare_private_values(self._config, self._variables, self._values, self._client.target)
         self.revision.origin = check.origin
         self._planner.notes += check.losses
 

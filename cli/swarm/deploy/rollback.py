@@ -99,7 +99,7 @@ def main(words: Sequence[str]) -> str:
             changes = planner.plan_return(specs, current, keep_count, new_files=new_files)
             if (live := checkouts.find_last_from_file(history)) is not None and not history.has_values:
                 updates = [(current[spec.name].spec, spec) for spec in changes.changed_specs() if spec.name in current]
-                planner.warn(list(privatevalues.describe_rollback(live.origin, updates)))
+                planner.warn(list(privatevalues.describe_rollback(live, target, updates)))
             last = history.revisions[-1]
             undoes_nothing = not changes.lines and not returns_values
             if args.revision is None and last.result.is_good and last.origin.changed_values and undoes_nothing:

@@ -71,8 +71,10 @@ class CheckoutCheck:
             )
         self.origin = replace(self.origin, root_commits=own or live)
 
-    def compare_private_values(self, config: Json, variables: Sequence[SetVariable], target: Target) -> None:
-        """For a stack without stored values. `variables`: those of this deployment."""
+    def compare_private_values(
+        self, config: Json, variables: Sequence[SetVariable], values: Mapping[str, str], target: Target
+    ) -> None:
+        """For a stack without stored values. `variables` and `values`: those of this deployment."""
         last, stack = self._last, self._stack
         fields = self._list_fields(config, variables)
         recorded: dict[str, list[str]] = {}
@@ -81,7 +83,13 @@ class CheckoutCheck:
         unselected = {spec.name for spec in stack.unselected}
         if last is not None:
             recorded |= {name: names for name, names in last.origin.private_fields.items() if name in unselected}
-        self.origin = replace(self.origin, checkout=identify(target, self._project.directory), private_fields=recorded)
+        planned = {service.spec.name: service.spec for service in stack.services}
+        self.origin = replace(
+            self.origin,
+            checkout=identify(target, self._project.directory),
+            private_fields=recorded,
+            value_spans=privatevalues.locate_values(fields, planned, values),
+        )
         if last is None or self._is_same_checkout(last, target):
             return
         # What the live deployment has read from such a file, unless the shell sets it now.
@@ -90,7 +98,6 @@ class CheckoutCheck:
         ]
         fields = self._list_fields(config, live)
         values = self._project.variables({field.variable for field in fields} - {""})
-        planned = {service.spec.name: service.spec for service in stack.services}
         replaced = list(privatevalues.find_replaced(fields, self._present, planned, values))
         self.losses += privatevalues.describe_other_clone(replaced, self._find_owner(last))
         # The other services keep the values of the earlier clone. Release 0.10.0 has recorded neither it nor them.

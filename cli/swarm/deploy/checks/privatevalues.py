@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from api.rules.labels.references import files_of
-from api.types.stacks import Origin, SetVariable
+from api.types.stacks import RevisionView, SetVariable, ValueSpan
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.checks import variables
 from cli.swarm.deploy.model import service_name
@@ -107,11 +107,42 @@ def describe_other_clone(replaced: Collection[PrivateField], user: str) -> Itera
         )
 
 
-def describe_rollback(live: Origin, updates: Sequence[tuple[ServiceSpec, ServiceSpec]]) -> Iterator[Loss]:
+def locate_values(
+    fields: Iterable[PrivateField], planned: Mapping[str, ServiceSpec], values: Mapping[str, str]
+) -> list[ValueSpan]:
+    """With these, a rollback can tell a committed change of a field from that of a value, without the project."""
+    spans, incomplete = [], set()
+    for service, name, variable in sorted(fields):
+        text = read_field(planned[service], name) if service in planned else None
+        if text is None or variable not in values or (start := text.find(values[variable])) < 0:
+            incomplete.add((service, name))
+        else:
+            end = start + len(values[variable])
+            spans.append(ValueSpan(service=service, field=name, variable=variable, start=start, end=end))
+    return [span for span in spans if (span.service, span.field) not in incomplete]
+
+
+def _read_values(revision: RevisionView, spec: ServiceSpec, name: str) -> dict[str, str]:
+    """Returns those of a field's private variables. Empty if they are unknown, as after a change by hand."""
+    text = read_field(spec, name)
+    if text is None or text not in (read_field(other, name) for other in revision.services if other.name == spec.name):
+        return {}
+    spans = (span for span in revision.origin.value_spans if (span.service, span.field) == (spec.name, name))
+    return {span.variable: text[span.start : span.end] for span in spans}
+
+
+def describe_rollback(
+    live: RevisionView, target: RevisionView, updates: Sequence[tuple[ServiceSpec, ServiceSpec]]
+) -> Iterator[Loss]:
     """`updates`: each spec before and after."""
     present, planned = ({pair[side].name: pair[side] for pair in updates} for side in (0, 1))
-    fields = [PrivateField(service, name) for service, names in live.private_fields.items() for name in names]
-    if replaced := list(find_replaced(fields, present, planned, {})):
+    fields = [PrivateField(service, name) for service, names in live.origin.private_fields.items() for name in names]
+    replaced = []
+    for field in find_replaced(fields, present, planned, {}):
+        values = _read_values(live, present[field.service], field.name)
+        if not values or values != _read_values(target, planned[field.service], field.name):
+            replaced.append(field)
+    if replaced:
         yield Loss(
             f"the rollback changes or drops {_format_names(replaced)}, from untracked files, so a revoked value may "
             f"return. {ADVICE}"

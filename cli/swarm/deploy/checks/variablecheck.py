@@ -20,6 +20,8 @@ class Checked(NamedTuple):
     """This and the next are the records for the new revision."""
     empty: list[str] | None
     notes: list[str]
+    values: Mapping[str, str]
+    """Of the variables that the Compose file refers to."""
 
 
 def check_variables(
@@ -74,7 +76,7 @@ def check_variables(
     # A first record would lack what the running services outside this deployment have as empty.
     is_partial = accepted is None and not deployed.issuperset(current)
     recorded = variables.record(sources, last or [], selected)
-    return Checked(recorded, None if is_partial else sorted(empty), comparison.notes)
+    return Checked(recorded, None if is_partial else sorted(empty), comparison.notes, sources.values)
 
 
 def _read_sources(project: Project, config: Json) -> Sources:

@@ -57,13 +57,38 @@ def test_a_committed_change_and_a_new_tag_are_none(change):
     assert not replaced(web(LIVE | change))
 
 
+def revision_of(spec, **origin):
+    return RevisionView(number=1, time="", result=Result.SUCCEEDED, services=[spec], origin=Origin(**origin))
+
+
 def test_a_rollback_asks_only_for_the_recorded_fields():
     def losses(earlier):
-        live = Origin(private_fields={"s_web": ["LOGIN", "the secret s_key"]})
-        return " ".join(privatevalues.describe_rollback(live, [(web(), earlier)]))
+        live = revision_of(web(), private_fields={"s_web": ["LOGIN", "the secret s_key"]})
+        return " ".join(privatevalues.describe_rollback(live, revision_of(earlier), [(web(), earlier)]))
 
     assert "drops LOGIN, the secret s_key," in losses(web(LIVE | {"LOGIN": "off"}, secret="s_key-0"))
     assert not losses(web(LIVE | {"RELEASE": "0"}))
+
+
+@pytest.mark.parametrize(
+    ("earlier_url", "earlier_key", "present_url", "is_asked"),
+    [
+        ("postgres://live@other", "live", LIVE["URL"], False),
+        ("db://liv@host", "liv", LIVE["URL"], True),
+        ("db://old@live", "old", LIVE["URL"], True),
+        ("db://live@other", "not in the text", LIVE["URL"], True),
+        ("db://live@other", "live", "db://live-by-hand@host", True),
+    ],
+)
+def test_a_rollback_of_the_text_around_a_value_does_not_ask(earlier_url, earlier_key, present_url, is_asked):
+    def deployed(url, key):
+        spec, fields = web(LIVE | {"URL": url}), [privatevalues.PrivateField("s_web", "URL", "KEY")]
+        spans = privatevalues.locate_values(fields, {"s_web": spec}, {"KEY": key})
+        return revision_of(spec, private_fields={"s_web": ["URL"]}, value_spans=spans)
+
+    live, target = deployed(LIVE["URL"], "live"), deployed(earlier_url, earlier_key)
+    updates = [(web(LIVE | {"URL": present_url}), target.services[0])]
+    assert bool([*privatevalues.describe_rollback(live, target, updates)]) is is_asked
 
 
 def deploy_from(directory, history, user, specs, unselected=()):
@@ -73,7 +98,7 @@ def deploy_from(directory, history, user, specs, unselected=()):
     stack = Stack(name="s", services=[StackService(spec=spec, after=[]) for spec in specs], unselected=list(unselected))
     check = checkouts.CheckoutCheck(project, stack, {"s_web": web()}, history, Origin(files=["compose.yaml"]))
     config = {"secrets": {"key": {"file": str(project.directory / "key")}}}
-    check.compare_private_values(config, [], SimpleNamespace(tls=None))
+    check.compare_private_values(config, [], {}, SimpleNamespace(tls=None))
     number = len(history.revisions) + 1
     history.revisions.append(
         RevisionView(number=number, time="", user=user, result=Result.SUCCEEDED, origin=check.origin)
