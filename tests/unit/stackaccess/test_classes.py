@@ -238,6 +238,7 @@ async def test_every_field_of_a_revision_and_a_data_plan_has_a_class(tmp_path):
     free |= {"AllowClosedPorts", "IgnoreMajority", "Worked", "Statuses", "HttpPorts"}
     free |= {"HomePaths", "TrackedFiles"}  # like the label shoal.disposable, they only take a path out of backups
     free |= {"Stopped"}  # only compared with the stack's own services, and not stored
+    free |= {"MayComplete"}  # the leader keeps only the names of the revision's own services
     free |= {"Verdict"}  # the leader restores only specs that it has read from the store
     free |= {"Origin", "Builds", "Uses"}  # the leader marks the uses as the certificate's: test_values.py
     of_service = {"Spec": spec("blog_web"), "ProjectPaths": ["/srv"]}
