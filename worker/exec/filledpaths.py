@@ -28,6 +28,8 @@ log = logging.getLogger(__name__)
 
 POLL_S: Final = 10.0
 """Nothing tells the daemon of the first write to a directory."""
+_PLAIN: Final = b""
+_MOUNT_POINT: Final = b" mount point"
 
 
 class FilledPaths:
@@ -40,7 +42,7 @@ class FilledPaths:
     async def require(self, task: Task) -> None:
         """Raises InvalidArgument. The task's successors fail in the same way until the path is back."""
         for path in _list_paths(task):
-            if self._is_recorded(task, path) and not await pathcalls.run(path, partial(os.path.exists, path)):
+            if await self._is_missing(task, path):
                 raise InvalidArgument(
                     f"{path} had the service's files, and is missing on {socket.gethostname()}. Mount its disk, or put "
                     f"it back. To start without the files, run shoal deploy --allow-empty-volumes={shlex.quote(path)}"
@@ -48,21 +50,32 @@ class FilledPaths:
 
     async def record(self, task: Task) -> bool:
         """Store the task's paths that have files. Returns whether all have."""
-        unrecorded = [path for path in _list_paths(task) if not self._is_recorded(task, path)]
+        unrecorded = [path for path in _list_paths(task) if self._read_kind(task, path) is None]
         try:
             filled = await directories.with_data(unrecorded)
             for path in filled:
-                await asyncio.to_thread(self._write, self._record_of(task, path), _identify(task, path))
+                kind = _MOUNT_POINT if await pathcalls.run(path, partial(os.path.ismount, path)) else _PLAIN
+                await asyncio.to_thread(self._write, self._record_of(task, path), _identify(task, path) + kind)
         except (OSError, Unavailable) as error:  # a full disk must not end the task
             log.warning("failed to record a task's directories task_id=%s error=%s", task.id, error)
             return False
         return len(filled) == len(unrecorded)
 
-    def _is_recorded(self, task: Task, path: str) -> bool:
-        try:
-            return self._record_of(task, path).read_bytes() == _identify(task, path)
-        except FileNotFoundError:
+    async def _is_missing(self, task: Task, path: str) -> bool:
+        """A service may empty its own directory. A mount point is also empty without its disk."""
+        if (kind := self._read_kind(task, path)) is None:
             return False
+        if kind == _MOUNT_POINT and not await pathcalls.run(path, partial(os.path.ismount, path)):
+            return not await directories.with_data([path])
+        return not await pathcalls.run(path, partial(_exists, path))
+
+    def _read_kind(self, task: Task, path: str) -> bytes | None:
+        """None if the path has no record."""
+        try:
+            content = self._record_of(task, path).read_bytes()
+        except FileNotFoundError:
+            return None
+        return next((kind for kind in (_PLAIN, _MOUNT_POINT) if content == _identify(task, path) + kind), None)
 
     def _record_of(self, task: Task, path: str) -> Path:
         """By the service's name, so that a service that is created again leaves no further record."""
@@ -71,6 +84,10 @@ class FilledPaths:
     def _write(self, record: Path, content: bytes) -> None:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         write_durably(record, content)
+
+
+def _exists(path: str) -> bool:
+    return os.path.exists(path)
 
 
 def _identify(task: Task, path: str) -> bytes:

@@ -1,5 +1,7 @@
 """A task does not start without a directory that has had its service's files."""
 
+from contextlib import nullcontext
+
 import pytest
 from msgspec.structs import replace
 
@@ -43,3 +45,18 @@ async def test_a_directory_that_never_had_files_may_be_missing(tmp_path, task):
     paths = await lose_directory(tmp_path, task, has_files=False)
     await paths.require(task)
     assert not (tmp_path / "records").exists()
+
+
+@pytest.mark.parametrize("was_mount_point", [True, False])
+async def test_an_empty_directory_counts_as_missing_only_without_its_disk(tmp_path, task, monkeypatch, was_mount_point):
+    paths = FilledPaths(tmp_path / "records")
+    (tmp_path / "data/rows").write_text("row")
+    with monkeypatch.context() as disk:
+        disk.setattr("os.path.ismount", lambda path: was_mount_point)
+        await paths.record(task)
+        (tmp_path / "data/rows").unlink()
+        await paths.require(task)
+    with pytest.raises(InvalidArgument, match="Mount its disk") if was_mount_point else nullcontext():
+        await paths.require(task)
+    (tmp_path / "data/rows").write_text("row")
+    await paths.require(task)
