@@ -19,19 +19,17 @@ _UNSUPPORTED = ("stack", "target", "is_writable", "subpath", "has_image_volume",
 
 
 def can_be_simulated(file):
-    """The simulated program has one path, and its checkers allow a database no second writer, guarded or not."""
+    """The simulated program has one path."""
     if any(getattr(file, part) != getattr(grammar.File, part) for part in _UNSUPPORTED):
         return False
     if not file.source or file.source.startswith((grammar.EXTERNAL, grammar.NAMED)):
         return False
-    if file.labels == "backup" and file.source.startswith("/"):
-        return False
-    return file.replicas < 2 or file.is_guarded
+    return not (file.labels == "backup" and file.source.startswith("/"))
 
 
 def draw(number):
     rng = random.Random(f"pair {number}")
-    firsts = [file for file in grammar.first_files(3) if can_be_simulated(file) and file.node]
+    firsts = [file for file in grammar.first_files(3) if can_be_simulated(file) and file.node and file.replicas < 2]
     first = rng.choice(firsts)
     seconds = [file for file in grammar.near(first, 2) if can_be_simulated(file) and file != first]
     return model.Case(first, rng.choice(["running", "scaled to 0"]), "deploy", rng.choice(seconds))

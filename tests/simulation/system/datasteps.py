@@ -86,7 +86,7 @@ async def share_uploads(user, rng):
     """Two workers get one new volume or directory, and one of them is scaled."""
     world, number = user.world, rng.randrange(1000)
     volume = rng.choice([f"files{number}", f"/srv/files{number}"])
-    pair = [Service(f"{name}{number}", "worker", volume=volume) for name in ("app", "resize")]
+    pair = [Service(f"{name}{number}", "worker", volume=volume, shares_volumes=True) for name in ("app", "resize")]
     async with harmless(user, "the sharing of uploads"):
         for added in rng.choice([[pair], [pair[:1], pair[1:]]]):
             _edit(

@@ -147,13 +147,30 @@ def _programs(world):
     async def unknown_changes(replica):
         await asyncio.sleep(0)
 
+    async def no_mounts(local, path):
+        """A simulated container has no mount namespace to compare with the host's paths."""
+        return []
+
     def has_data(path):
         return has_real_data(str(current_process().computer.volume_path(path)))
 
     async def bind_directories(backups, order):
         return {name: current_process().computer.volume_path(path) for name, path in order.binds.items()}
 
-    Backups._bind_directories = bind_directories
+    def on_host(path):
+        return current_process().computer.volume_path(str(path))
+
+    if hasattr(directories, "prepare_staging"):  # a restore must not replace a directory of the real machine
+        prepare_staging, install = directories.prepare_staging, directories.install
+        directories.prepare_staging = lambda path: prepare_staging(on_host(path).resolve())
+        directories.install = lambda complete, path, now: install(complete, on_host(path), now)
+    LocalVolumes.list_mounts_of = no_mounts
+    Backups._resolve_binds = bind_directories
+    Backups._bind_directories = bind_directories  # its name up to release 0.10.0
+    with contextlib.suppress(ImportError):  # those releases do not record which paths have had files
+        from worker.exec import filledpaths
+
+        filledpaths._exists = lambda path: current_process().computer.volume_path(path).exists()
     LocalDirectories.mount = lambda storage, name, plan: None  # a volume with options is a plain directory here
     has_real_data, directories._has_data = directories._has_data, has_data
     worker.volumes.programs.require = lambda program: program

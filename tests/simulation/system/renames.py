@@ -280,7 +280,8 @@ async def a_handover_with_detach_waits_for_the_update(user):
     for order in ("stop-first", "start-first"):
         command = await _hand_over(user, "--detach", order=order, build=2, broken=True)
         assert (command.status, _writers(user.world)) == (1, ["shop_db"]), command.output
-    command = await _hand_over(user, "--detach", order="start-first")
+    # With start-first, the worker would not replace a task that listens.
+    command = await _hand_over(user, "--detach", order="stop-first")
     assert (command.status, _writers(user.world)) == (0, ["shop_pg"]), command.output
 
 

@@ -189,6 +189,28 @@ async def _without_the_project(user):
     assert await back_up_site(user, random.Random(0))
 
 
+async def own_copies_need_their_nodes(user, rng):
+    """The replicas of a `docker` command each have a copy of the volume."""
+    world = user.world
+    await _without_the_project(user)
+    await _build_images(world)
+    await world.add_host("w8")
+    mode = Mode({"Replicated": {"Replicas": len(world.hosts)}})
+    assert await _create(world, "copies", mode, MOUNTS["volume"], BACKUP)
+    await world.sleep(30)
+    markers = set(_write_markers(world, ["copies"]))
+    assert (await world.shoal("volume", "backup", "copies")).status == 0
+    await world.sleep(40)
+    await replace_hosts(user, rng, workers=0)
+    words = ("site", "restore", *SOURCE, "--take-over")
+    assert f"so they need {len(markers)} nodes" in (await world.shoal(*words)).output
+    while len(world.hosts) < len(markers):
+        await world.add_host(f"w{len(world.hosts)}")
+    await world.sleep(5)
+    command = await world.shoal(*words)
+    assert (command.status, _markers_in(world)) == (0, markers), command.output
+
+
 async def old_hosts_return(user, rng):
     world = user.world
     database = Service("db", "db", volume="data", dataset="rows", backed_up=True)

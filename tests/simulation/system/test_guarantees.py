@@ -112,14 +112,6 @@ def test_the_site_returns_after_the_loss_of_all_hosts(words):
     assert "restored shop_dbdata on" in done.stdout
 
 
-def test_replicas_with_their_own_copies_return_once_each_has_a_new_host():
-    steps = ["rollback:17323949", "check_default_backups:601580224", "lose_all_hosts:1064994465"]
-    done = simulate("--seed=3082601", "--steps", *steps, "--output")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "5 replicas have their own copy of it, so they need 5 nodes" in done.stdout
-    assert done.stdout.count("| restored shop_uploads on") == 5
-
-
 @pytest.fixture(scope="module")
 def release_0_3_1(tmp_path_factory):
     tree = tmp_path_factory.mktemp("release")

@@ -6,7 +6,7 @@ from tests.simulation.system import restores
 from tests.simulation.system.processes import play
 
 
-@pytest.mark.parametrize("case", ["1", "old_hosts_return"])
+@pytest.mark.parametrize("case", ["1", "own_copies_need_their_nodes", "old_hosts_return"])
 def test_restore_scenario(case):
     done = play(restores, case)
     assert done.returncode == 0, done.stdout + done.stderr
