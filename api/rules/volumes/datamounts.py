@@ -20,6 +20,8 @@ _HOST_TREES: Final = (
     *("/boot/", "/lib/modules/", "/usr/bin/", "/usr/share/zoneinfo/"),
     *("/var/lib/docker/", "/var/lib/shoal/", "/var/log/"),
 )
+_VOLUME_OF_DOCKER: Final = re.compile(r"/var/lib/docker/volumes/[^/]+/_data/")
+"""The data of a service that has come from Docker. Monitoring agents mount the directories above it."""
 _KEYS_OF_A_USER: Final = re.compile(r"(/root|/home/[^/]+)/\.(ssh|docker)/")
 
 
@@ -28,6 +30,8 @@ def is_host_path(source: str) -> bool:
     path = posixpath.normpath(source)
     if not holds_data(path) or path in _HOST_PATHS:
         return True
+    if _VOLUME_OF_DOCKER.match(f"{path}/"):
+        return False
     return f"{path}/".startswith(_HOST_TREES) or _KEYS_OF_A_USER.match(f"{path}/") is not None
 
 

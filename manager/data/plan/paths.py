@@ -17,7 +17,7 @@ from api.types.mountsharing import is_adopted
 from api.types.swarm import ServiceSpec
 from manager.data import records
 from manager.data.mountindex import MountIndex
-from manager.data.places import describe_place, is_path, name_for_slot
+from manager.data.places import describe_place, is_path, name_for_slot, places_of
 from manager.data.plan import copies, datacopy
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
@@ -94,7 +94,9 @@ def _list_changes(plan: Plan, service: Planned) -> Iterator[Change]:
     after = _index_mounts([*service.mounts, *readable], service.spec)
     # A task's own anonymous volume has covered its path before, although no spec had it.
     adopted = {place.target for place in service.places if is_adopted(place.mount)}
-    added = {mount.target for mount in service.mounts} - adopted
+    # A read-only mount is left out, because it usually puts a configuration file into the data.
+    writable = [mount for mount in service.spec.task_template.container_spec.mounts if not mount.read_only]
+    added = {posixpath.normpath(mount.target) for mount in (*service.mounts, *writable)} - adopted
     for path in sorted({mount.target for mount in earlier} | added):
         old, new = _resolve(before, path), _resolve(after, path)
         if old is not None and (new is None or _identify(plan, old) != _identify(plan, new)):
@@ -244,7 +246,7 @@ class Check:
             # The version of a rollback has written its files at its own level, but another subpath is outdated.
             return plan.request.is_rollback and (old.subpath or "") == (new.mount.subpath or "")
         if new.mount.target in self._earlier_targets:  # a dropped mount uncovers a directory of the one around it
-            return plan.has_data(new.name)
+            return plan.request.is_rollback and plan.has_data(new.name)
         if new.mount.is_anonymous or not plan.has_data(new.place):
             return False
         if plan.request.is_rollback:  # a revision's volume is outdated, but directories often hold a release's files
@@ -260,7 +262,7 @@ class Check:
         """
         plan, old = self._plan, change.old
         is_new = self._service.before is None and self._name == self._service.name
-        is_shared = not plan.is_given_up(old.mount) and not self._is_mounted(old.mount)
+        is_shared = not self._is_mounted(old.mount) and self._is_kept_by_peer(old.mount)
         # A service may stop sharing what another one keeps, and the version of a rollback has worked without the path.
         is_allowed = not self._gained and (is_new or is_shared)
         if is_allowed or (plan.request.is_rollback and (not self._gained or self._is_mounted(old.mount))):
@@ -271,6 +273,20 @@ class Check:
         places = [old.place, *names] if any(map(plan.has_data, names)) else [*names, old.place]
         text = f"{self._describe(change)}, but that path would have no mount"
         self._refuse(text, self._advise_keeping(old.mount), datacopy.Advice(remedies=(remedy,)), places)
+
+    def _is_kept_by_peer(self, mount: RecordedMount) -> bool:
+        """Another image that has the data at another path, such as a backup program, does not serve it."""
+        plan = self._plan
+        if plan.is_given_up(mount):
+            return False
+        kept = [spec for other in plan.others if (spec := plan.spec_after(other)) is not None]
+        identity = plan.identity(name_for_slot(mount.place, 1))
+        return any(
+            plan.has_same_image(self._name, spec) or place.target == mount.target
+            for spec in (*(other.spec for other in plan.services), *kept)
+            for place in places_of(spec)
+            if plan.identity(name_for_slot(place.name, 1)) == identity and not place.mount.read_only
+        )
 
     def _refuse_other_files(self, change: Change, new: Source) -> None:
         plan, old = self._plan, change.old
@@ -283,7 +299,7 @@ class Check:
                 subpath = f"with subpath: {old.mount.subpath}" if old.mount.subpath else "without a subpath"
                 way_out = f"To keep the data, mount the volume {subpath}"
         elif (is_uncovered or not plan.has_data(new.place)) and not self._has_choice():
-            needs_flag = not is_uncovered and (new.mount.is_anonymous or bool(plan.owners_of(new.place)))
+            needs_flag = is_uncovered or new.mount.is_anonymous or bool(plan.owners_of(new.place))
             advice = datacopy.advise_copy(plan, self._service, old.mount, new.mount, needs_flag=needs_flag)
         if is_hidden:  # the name of the outer volume would give up all its other files too
             way_out, places = (

@@ -13,7 +13,7 @@ from api.types.labels import DISPOSABLE, PREFER, SCALE, SCHEDULE, VOLUMES
 from api.types.mountsharing import is_adopted, is_anonymous
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL, Location
-from manager.data.places import Place, describe_place, name_for_slot, replicas_of
+from manager.data.places import Place, describe_place, is_path, name_for_slot, replicas_of
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import allows_sharing, list_common_data, replicas_may_share, shares_one_copy
@@ -91,9 +91,16 @@ def _count_writers(service: Planned) -> int:
 
 
 def _count_earlier_writers(plan: Plan, service: Planned, place: Place) -> int:
-    """New data may have one."""
+    """New data may have one. A project's directory that is checked out elsewhere keeps the writers of its path."""
     is_known = name_for_slot(place.name, 1) in service.earlier_places or bool(plan.records_with(place.name))
-    return established_count(plan, service) if is_known else 1
+    return established_count(plan, service) if is_known or _replaces_directory(service, place) else 1
+
+
+def _replaces_directory(service: Planned, place: Place) -> bool:
+    if service.before is None or not is_path(place.name):
+        return False
+    earlier = list_common_data(service.before.spec, service.record)
+    return any(other.target == place.target and is_path(other.name) for other in earlier)
 
 
 def _written_local_places(service: Planned) -> list[Place]:

@@ -42,6 +42,8 @@ def test_a_service_does_not_start_empty_because_another_one_has_its_volume(first
 
 def test_a_service_may_stop_sharing_a_volume_and_share_it_again():
     shared, separate = DATABASE | BACKUP_TOOL, DATABASE | {"tool": make_service(image="tool")}
+    assert find_refused_places(shared, separate) == ["data"], "another program at another path does not serve the data"
+    shared = DATABASE | {"tool": make_service("data:/db/data", image="tool")}
     assert find_refused_places(shared, separate) == []
     assert find_refused_places(shared, separate, shared) == []
 

@@ -194,7 +194,36 @@ def test_a_dropped_mount_does_not_uncover_an_empty_directory_of_the_volume_aroun
     swarm = deployed({"/pg": "data", "/pg/data": "auto"})
     (refusal,) = refusals(swarm, {"/pg": "data"}, *filled("data", "auto"))
     assert "that path would be in the subdirectory data of volume data" in refusal.text
-    assert not refusals(swarm, {"/pg": "data"}, *filled("data", "auto", "data/data")), "the user has moved the files"
+    copies = filled("data", "auto", "data/data")
+    assert refusals(swarm, {"/pg": "data"}, *copies), "the files there may be older than the volume"
+    assert not refusals(swarm, {"/pg": "data"}, *copies, allow_empty_volumes=["auto"])
+
+
+@pytest.mark.parametrize(
+    ("peer", "is_refused"),
+    [(at("data", "/x", image="backup"), True), (at("data", "/x"), False), (at("data", image="backup"), False)],
+    ids=["another image and path", "the same image", "the same path"],
+)
+def test_a_service_gives_up_its_mount_only_to_one_that_serves_the_data(peer, is_refused):
+    swarm = Swarm()
+    swarm.deploy({"db": at("data"), "peer": peer}, allow_empty=True)
+    stack = stack_of({"db": mounts({}), "peer": peer})
+    found = swarm.admit(stack, copy("s_data", "w1"), copy("data", "w1")).plan.refusals
+    assert bool(found) == is_refused
+
+
+def test_a_tmpfs_does_not_hide_files():
+    swarm, service = deployed({"/app": "data"}), mounts({"/app": "data"})
+    service["volumes"].append({"type": "tmpfs", "target": "/app/up"})
+    stack = stack_of({"db": service})
+    assert swarm.admit(stack, *filled("data", "data/up")).plan.refusals
+    assert not swarm.admit(stack, *filled("data")).plan.refusals
+
+
+def test_the_directory_of_a_volume_of_docker_is_data():
+    path = "/var/lib/docker/volumes/shop_db/_data"
+    assert refusals(deployed({"/data": path}), {}, *filled(path))
+    assert not refusals(deployed({"/data": "/var/lib/docker/volumes"}), {}, *filled("/var/lib/docker/volumes"))
 
 
 def test_a_node_looks_for_files_only_within_the_volume(tmp_path):
@@ -312,7 +341,7 @@ def test_disposable_data_may_leave_its_path(sources):
 
 
 def test_a_mount_may_go_with_its_service_or_while_another_one_writes_to_it():
-    swarm, writer = Swarm(), mounts({"/files": "data"}, image="other")
+    swarm, writer = Swarm(), mounts({"/files": "data"})
     swarm.deploy({"db": mounts({"/pg/data": "data"}), "web": writer})
     for services in ({"db": mounts({}), "web": writer}, {"proxy": mounts({}, image="proxy")}):
         assert not swarm.admit(stack_of(services), *filled("data")).plan.refusals

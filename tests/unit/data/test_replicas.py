@@ -240,3 +240,11 @@ def test_other_replicas_leave_no_fault():
     assert not faults(after_scaling_back(at("v", replicas=2)))
     assert not faults(after_scaling_back(at("v{{.Task.Slot}}")))
     assert not faults(after_scaling_back(at("v", labels={"shoal.disposable": "/data"})))
+
+
+def test_replicas_without_the_label_keep_their_count_when_the_project_is_checked_out_elsewhere():
+    swarm = from_last_release(at("/p/r1/html", on=ON_W1, replicas=2), ["w1", "w1"])
+    copies = [copy(f"/p/{release}/html", "w1") for release in ("r1", "r2")]
+    for count, is_refused in ((2, False), (3, True)):
+        plan = deploy(swarm, at("/p/r2/html", on=ON_W1, replicas=count), *copies)
+        assert bool(texts(plan, RefusalCode.SECOND_WRITER)) == is_refused
