@@ -95,8 +95,9 @@ def _list_changes(plan: Plan, service: Planned) -> Iterator[Change]:
     # A task's own anonymous volume has covered its path before, although no spec had it.
     adopted = {place.target for place in service.places if is_adopted(place.mount)}
     # A read-only mount is left out, because it usually puts a configuration file into the data.
-    writable = [mount for mount in service.spec.task_template.container_spec.mounts if not mount.read_only]
-    added = {posixpath.normpath(mount.target) for mount in (*service.mounts, *writable)} - adopted
+    mounts = service.spec.task_template.container_spec.mounts
+    writable = {posixpath.normpath(mount.target) for mount in mounts if not mount.read_only}
+    added = ({mount.target for mount in service.mounts} | writable) - adopted
     for path in sorted({mount.target for mount in earlier} | added):
         old, new = _resolve(before, path), _resolve(after, path)
         if old is not None and (new is None or _identify(plan, old) != _identify(plan, new)):
