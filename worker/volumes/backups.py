@@ -88,20 +88,22 @@ class Backups:
             order, left_out = await selection.select(order, self._local)
             report = VolumeReport(id=order.id, done=True)
             if order.volumes or order.binds or order.paths or not left_out:
-                report, too_large = await self._back_up_within_limits(order, restic, observer)
-                left_out |= too_large
+                report, failed = await self._back_up_with_fallback(order, restic, observer)
+                left_out |= failed
             lacking = {name: reason for name, reason in left_out.items() if reason}
             return replace(report, left_out=sorted(left_out), lacking=lacking)
 
-    async def _back_up_within_limits(
+    async def _back_up_with_fallback(
         self, order: BackupOrder, restic: Restic, observer: Observer
     ) -> tuple[VolumeReport, dict[str, str]]:
-        """A huge directory must not cost a database its backup. Also returns why each path was left out."""
+        """A huge or faulty path must not cost a database its backup. Also returns why each path was left out."""
         try:
             return await self._back_up(order, restic, observer), {}
         except FreezeTimedOut, Stalled:  # another attempt would freeze the service again, probably in vain
             raise
-        except Unavailable as error:
+        except Conflict, Upstream:  # of a container, the command or the repository. The retry has all data
+            raise
+        except ShoalError as error:
             if not order.paths or not (order.volumes or order.binds):
                 raise
             reasons = {name: f"with {path}, the backup failed: {error.message}" for name, path in order.paths.items()}

@@ -13,6 +13,7 @@ from base import libc
 from base.text import human_size
 from worker.engine.files.descriptors import open_descriptor
 from worker.engine.files.freespace import reserve
+from worker.engine.syscalls import mounts
 from worker.volumes import programs
 from worker.volumes.checksums.update import FICLONE
 
@@ -22,6 +23,8 @@ TIMES_AT_WRITE = (0xEF53, 0x58465342, 0x9123683E, 0xF2F52010)
 """ext4, XFS, Btrfs and F2FS: the first write to a clean mapped page changes the ctime. Others do that at a flush."""
 _SHARED = (0x6969, 0xFF534D42, 0xFE534D42, 0x00C36400, 0x01021997, 0x7461636F, 0x01161970, 0x0BD00BD0)
 """NFS, CIFS, SMB2, Ceph, 9P, OCFS2, GFS2 and Lustre. FUSE may be a local disk, so it counts as one."""
+_SHARED_NAMES = ("nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "ocfs2", "gfs2", "lustre")
+"""The same, as the mount table names them."""
 _REFLINKS_ACROSS_MOUNTS = (5, 18)
 
 
@@ -35,6 +38,11 @@ def kind_of(path: Path) -> int:
 def is_shared(path: Path) -> bool:
     """Whether the path is on storage that outlasts this host, and has its own backups. Blocks."""
     return kind_of(path) in _SHARED
+
+
+def list_shared_mounts() -> list[Path]:
+    """The mount points of such storage. It asks no server, so it also answers while one is down."""
+    return [Path(entry.point) for entry in mounts.read_mount_table("thread-self") if entry.kind in _SHARED_NAMES]
 
 
 async def flush(path: Path) -> None:

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from api.errors import Unavailable
 from api.rules.volumes.datamounts import is_data, is_host_path
 from api.types.swarm import Driver, Mount, VolumeOptions
 from api.types.volumeorders import BackupOrder
@@ -46,8 +47,8 @@ async def select(order: BackupOrder, local: LocalVolumes) -> Selection:
         elif (record := store.find(name)) is not None:
             reasons[name] = _check_volume(record)
     for name, path in order.paths.items():
-        reasons[name] = await pathcalls.run(path, partial(_check_path, path, store.root, order.repository.location))
-    for name, path in (order.binds | order.paths).items():
+        reasons[name] = await _check_further_path(path, order, local)
+    for name, path in order.binds.items():
         if reasons.get(name) is None:
             reasons[name] = await _check_mounted(path, local)
     left_out = {name: reason for name, reason in reasons.items() if reason is not None}
@@ -58,6 +59,17 @@ async def select(order: BackupOrder, local: LocalVolumes) -> Selection:
         paths={name: path for name, path in order.paths.items() if name not in left_out},
     )
     return Selection(selected, left_out)
+
+
+async def _check_further_path(path: str, order: BackupOrder, local: LocalVolumes) -> str | None:
+    """None if it can be copied. A file server that is down is only this path's reason."""
+    try:
+        reason = await pathcalls.run(path, partial(_check_path, path, local.store.root, order.repository.location))
+        return await _check_mounted(path, local) if reason is None else reason
+    except Unavailable as error:
+        return error.message
+    except OSError as error:  # as from a soft NFS mount
+        return f"{path} cannot be read on node {socket.gethostname()}: {error.strerror}"
 
 
 async def _check_mounted(path: str, local: LocalVolumes) -> str | None:
@@ -96,15 +108,19 @@ def _check_path(path: str, volumes: Path, repository: str) -> str | None:
     real = Path(os.path.realpath(path))
     if not real.exists():
         return f"{path} does not exist on node {socket.gethostname()}"
-    if _is_special_file(real) or is_host_path(str(real)) or _is_home(real) or filesystems.is_shared(real):
+    if _is_special_file(real) or is_host_path(str(real)) or filesystems.is_shared(real):
         return _NO_DATA
-    own = {"Shoal's data root": volumes.resolve().parent}
+    # `volumes` may be a link to another disk, whose other directories are not Shoal's.
+    own = {volumes.parent.resolve(): "Shoal's data root", volumes.resolve(): "Shoal's volumes"}
     if repository.startswith("/"):
-        own["the repository"] = Path(os.path.realpath(repository))
-    for what, directory in own.items():
-        if real.is_relative_to(directory):
-            return _NO_DATA
-        if directory.is_relative_to(real):
+        own[Path(os.path.realpath(repository))] = "the repository"
+    homes = _find_homes(real)
+    if real in homes or any(map(real.is_relative_to, own)):
+        return _NO_DATA
+    # A copy stops at none of these.
+    shared = {point: f"the shared storage at {point}" for point in filesystems.list_shared_mounts()}
+    for directory, what in (own | homes | shared).items():
+        if directory != real and directory.is_relative_to(real):
             return f"{path} contains {what}"
     return None
 
@@ -113,7 +129,9 @@ def _is_special_file(path: Path) -> bool:
     return path.exists() and stat.S_IFMT(path.stat().st_mode) not in (stat.S_IFDIR, stat.S_IFREG)
 
 
-def _is_home(path: Path) -> bool:
-    """It has the user's keys, and every node with data can read the repository."""
+def _find_homes(path: Path) -> dict[Path, str]:
+    """Those at or below the path, in words. They have the users' keys, and every node with data can read the
+    repository."""
     users = (user for user in pwd.getpwall() if user.pw_uid == 0 or user.pw_uid >= _FIRST_LOGIN_UID)
-    return any(os.path.realpath(user.pw_dir) == str(path) for user in users)
+    homes = {Path(os.path.realpath(user.pw_dir)): f"the home directory of {user.pw_name}" for user in users}
+    return {home: what for home, what in homes.items() if home.is_relative_to(path) and home.exists()}
