@@ -43,7 +43,6 @@ from manager.controlapi.lookup import find_node, find_service
 from manager.data.failedbackups import describe_skipped
 from manager.data.plan.admit import admit
 from manager.data.plan.state import Survey
-from manager.labels import backuppolicy
 from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names
 from manager.manager import Manager
@@ -420,8 +419,8 @@ class VolumeApi:
         names = _restored_names(snapshot, body)
         slot = snapshotchoice.slot_of(snapshot, body, backup_names)
         paths = {}
-        if body.replace and view is not None and service is not None and slot and backuppolicy.has_default(service):
-            paths = {name: path for name, path in backuppolicy.bind_sources(service, slot).items() if name in names}
+        if body.replace and view is not None and service is not None and slot:
+            paths = inplace.select_paths(service, slot, names)
             names = {name: new for name, new in names.items() if name not in paths}
             if paths:
                 filled = (await self._find_filled_paths(view, set(paths.values()))).get(node_id, ())

@@ -1,11 +1,22 @@
-"""Whether `shoal volume restore --replace` may put a project's directories back at their paths. Pure."""
+"""Whether `shoal volume restore --replace` may put directories and files back at their paths. Pure."""
 
 from collections.abc import Collection, Mapping, Sequence
 
 from api.errors import Conflict
+from api.rules.labels.backuplabels import included_binds
+from api.rules.volumes.volumenames import bind_name
 from api.types.mountsharing import place_of
 from api.types.objects import Service, TaskState
+from manager.labels import backuppolicy
 from manager.store.view import View
+
+
+def select_paths(service: Service, slot: int, names: Collection[str]) -> dict[str, str]:
+    """By their `names` in the snapshot, the paths that go back in place. One that a label lists may be the host's own,
+    or shared storage, so it goes into a new volume."""
+    listed = set(map(bind_name, included_binds(service.spec.labels)))
+    paths = backuppolicy.bind_sources(service, slot)
+    return {name: path for name, path in paths.items() if name in names and name not in listed}
 
 
 def check(

@@ -12,11 +12,11 @@ from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.levels import LEVEL, OLDEST_LEVEL
 from api.types.objects import Meta, NodeDescription, NodeState, NodeStatus, Task, TaskState, TaskStatus
-from api.types.site import SiteRestore
+from api.types.site import DATA_HINT, SiteRestore
 from api.types.stacks import StackLock
 from api.types.swarm import Driver, GlobalService, Mount, ServiceMode, VolumeOptions
 from api.types.volumeorders import VolumeReport
-from api.types.volumepeers import Snapshot
+from api.types.volumepeers import QueryResult, Snapshot, VolumeInfo
 from api.types.volumeviews import BackupBody
 from base.clock import NS
 from cli.swarm.common.compose import contains_home
@@ -24,6 +24,7 @@ from cli.swarm.deploy.plan import withdrawals
 from cli.swarm.site.files import refuse_backed_up_key
 from daemon.access.stack.routes import RULES
 from daemon.features.volumes import inplace, listing, snapshotchoice
+from daemon.features.volumes.api import VolumeApi
 from manager.data.failedbackups import describe_skipped, without_failed
 from manager.labels import backuppolicy
 from manager.labels.volumelabels import backup_policy
@@ -106,6 +107,12 @@ def test_a_label_has_its_own_settings_and_leaves_no_data_out():
     order = order_of(deployed(labels={"shoal.backup": "@hourly"}, mounts=[DATA, UPLOADS]))
     assert (order.is_default, order.keep, order.max_freeze_ns) == (False, {}, 30 * NS)
     assert (order.volumes, list(order.paths.values())) == (["data"], [UPLOADS.source])
+
+
+def test_the_labels_that_the_hint_names_lift_the_limits_for_a_path():
+    labels = {"shoal.backup": "@hourly", "shoal.backup.binds": "/uploads"}
+    assert not order_of(deployed(labels=labels, mounts=[UPLOADS])).has_strict_limits
+    assert all(label in DATA_HINT for label in labels)
 
 
 def test_the_default_leaves_a_volume_to_the_label_of_another_service():
@@ -406,6 +413,31 @@ def test_a_directory_is_not_restored_below_a_running_task():
     inplace.check(view_of(service, task), "db", "b", paths, [], [])
     with pytest.raises(Conflict, match="Scale it to 0"):
         inplace.check(view_of(service, task), "db", "a", paths, [], [])
+
+
+class ApiWithFilledPaths(VolumeApi):
+    """Of a manager whose node has files at every path, and a snapshot of the service's paths."""
+
+    def __init__(self, service):
+        super().__init__(None, None, None)
+        self._view, self._paths = view_of(SITE, node(), service), backuppolicy.bind_sources(service, 1)
+
+    async def _store_view(self):
+        return self._view
+
+    async def _query_node(self, view, node_id, query):
+        snapshot = Snapshot(id="s", name="db.1", time=NIGHT, volumes=list(self._paths))
+        return QueryResult(snapshots=[snapshot], volumes=[VolumeInfo(name=path, driver="bind") for path in query.paths])
+
+
+async def test_a_label_does_not_change_where_a_path_is_restored_unless_it_lists_the_path():
+    body, labels = BackupBody(name="db", replace=True, snapshot="s"), {"shoal.backup": "@daily"}
+    for service in (deployed(mounts=[UPLOADS]), deployed(labels=labels, mounts=[UPLOADS])):
+        with pytest.raises(Conflict, match="has files, which a restore never replaces"):
+            await ApiWithFilledPaths(service).plan_restore(body)
+    listed = deployed(labels=labels | {"shoal.backup.binds": "/uploads"}, mounts=[UPLOADS])
+    plan = await ApiWithFilledPaths(listed).plan_restore(body)
+    assert (plan.replaced, len(plan.created)) == ([], 1)
 
 
 def test_the_key_stays_out_of_the_backups(tmp_path, monkeypatch):
