@@ -10,7 +10,7 @@ from ca import sealing
 _SALT: Final = b"a file that no snapshot may have"
 
 
-@lru_cache(maxsize=8)
+@lru_cache(maxsize=1024)  # the leader asks for the credentials of each running backup in every round of orders
 def fingerprint_of(content: bytes) -> Fingerprint:
     """White space around the content is ignored, because editors add it. The first call takes a tenth of a second."""
     content = content.strip()
