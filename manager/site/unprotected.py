@@ -29,6 +29,10 @@ _UNSUPPORTED: Final = (
     "Shoal cannot back it up",
     f"shoal site says why, and how to protect it. If it may be lost, list its path in the label {DISPOSABLE}",
 )
+_TRACKED_FILE_HINT: Final = (
+    "if it is only a file that git tracks, deploy its stack once with a client of 0.11.0 or later"
+)
+"""An earlier client does not say which files those are."""
 
 
 class _Exposure(NamedTuple):
@@ -50,9 +54,18 @@ def find_problems(view: View, now: int) -> Iterator[Problem]:
     if len(causes) > 1:
         reasons = [f"{why} ({_list_services([one for one in exposures if one.cause[0] == why])})" for why in causes]
     what = f"The data of {_list_services(exposures)} has no backup on another disk"
-    problem = swarm_problem("unprotected-data", what, "; ".join(reasons), "; ".join(causes.values()))
+    hints = list(causes.values())
+    if any(_needs_backup_of_project_path(exposure.service) for exposure in exposures):
+        hints.append(_TRACKED_FILE_HINT)
+    problem = swarm_problem("unprotected-data", what, "; ".join(reasons), "; ".join(hints))
     is_old = any(now >= exposure.service.meta.created_at + GRACE_NS for exposure in exposures)
     yield problem if is_old else as_warning(problem)
+
+
+def _needs_backup_of_project_path(service: Service) -> bool:
+    mounts = service.spec.task_template.container_spec.mounts
+    needed = (mount for mount in mounts if backuppolicy.needs_backup(service, mount))
+    return any(backuppolicy.is_project_path(service, place_of(mount)) for mount in needed)
 
 
 def _list_services(exposures: list[_Exposure]) -> str:

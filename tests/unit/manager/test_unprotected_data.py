@@ -11,17 +11,18 @@ from api.types.objects import Cluster, Meta
 from api.types.overview import FAULT, WARNING
 from api.types.swarm import Driver, GlobalService, Mount, ServiceMode, VolumeOptions
 from api.types.volumeorders import VolumeReport
-from ca import fingerprints
+from ca import fingerprints, sealing
 from daemon.features.volumes import listing
 from manager.site import unprotected
 from manager.site.report import report
-from manager.volumes import siterequests
+from manager.volumes import backups, siterequests
 from tests.unit.manager.test_default_backups import (
     DATA,
     HOUR,
     NIGHT,
     OWN,
     SITE,
+    UPLOADS,
     WAITING,
     deployed,
     node,
@@ -101,6 +102,12 @@ def test_data_that_no_backup_can_have_is_a_problem():
     assert not problems_of(agent, deployed(), SITE), "the other service's backups have that volume"
 
 
+def test_the_hint_says_how_a_tracked_file_of_an_earlier_deployment_stops_being_data():
+    (of_project,), (other,) = problems_of(deployed(mounts=[UPLOADS])), problems_of(deployed(mounts=[DATA, MEDIA]))
+    assert "deploy its stack once" in of_project.hint
+    assert "deploy its stack once" not in other.hint
+
+
 def test_a_repository_on_the_disk_of_the_data_does_not_count():
     service = reported(
         planned(deployed()), "a", VolumeReport(id="run", done=True, snapshot="s", shares_disk=True), NIGHT
@@ -146,6 +153,16 @@ def test_an_order_names_the_sites_key_without_revealing_it():
     for content in (SITE.settings.key, SITE.settings.credentials):
         assert any(fingerprints.matches(secret, content + b"\r\n") for secret in secrets)
     assert not any(fingerprints.matches(secret, SITE.settings.key[::-1] + b"x") for secret in secrets)
+
+
+def test_the_credentials_of_many_running_backups_are_digested_once(monkeypatch):
+    digested = []
+    monkeypatch.setattr(sealing, "derived_key", lambda content, _: digested.append(content) or bytes(32))
+    contents = [b"RESTIC_PASSWORD=one of many %d" % number for number in range(20)]
+    for content in contents * 2:
+        backups.list_secret_files(None, content)
+    fingerprints.fingerprint_of.cache_clear()
+    assert digested == contents
 
 
 def test_a_listing_has_one_row_for_each_path():
