@@ -22,8 +22,9 @@ CHECK_HINT: Final = (
 )
 """restic does not store again what it believes to have, so later backups to a damaged repository share the damage."""
 DATA_HINT: Final = (
-    "remove that cause, and run shoal site backup again. To lift a limit, set the label shoal.backup, and list each "
-    "bind mount in shoal.backup.binds. For data that may be lost, set the label shoal.disposable"
+    "remove that cause, and run shoal site backup again. If a node lacks disk space, free some there. To lift a limit, "
+    "set the label shoal.backup, and list each bind mount in shoal.backup.binds. For data that may be lost, set the "
+    "label shoal.disposable"
 )
 BUILD_HINT: Final = "move that file out of the project, and deploy again"
 SET_UP_HINT: Final = "set it up with shoal site set"
