@@ -176,6 +176,7 @@ def test_a_backup_reports_its_own_run_after_a_replica_was_removed(project, tmp_p
     (tmp_path / "backup.env").write_text("RESTIC_PASSWORD=secret\n")
     project.docker("secret", "create", "backup", str(tmp_path / "backup.env"))
     labels = {"shoal.backup": "@yearly", "shoal.backup.repository": str(repository), "shoal.backup.secret": "backup"}
+    labels["shoal.share-volumes"] = "true"
     shared = {"volumes": ["data:/data"]}
     write_file(project, api=shared, web=shared | {"deploy": {"replicas": 2, "labels": labels}})
     project.deploy("bk")
@@ -235,8 +236,8 @@ def test_a_task_does_not_start_without_the_directory_that_had_its_files(project)
     flag = f"--allow-empty-volumes={data}"
     until(lambda: flag in project.command("alerts"), what="the fault")
     assert not data.exists()
-    project.deploy("lost", flag)
-    assert containers(project, "lost_db")
+    output = project.deploy("lost", flag)
+    assert containers(project, "lost_db"), output
 
 
 WRITER = """

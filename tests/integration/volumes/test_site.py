@@ -650,7 +650,7 @@ async def test_at_scale_zero_a_restore_releases_a_service_without_starting_it(si
     path.rename(tmp_path / "lost")
     path.mkdir()
     (path / "photo").write_text("newer")
-    assert "scale its services to 0" in (await new.restore(location)).data[0].message
+    assert "shoal scale SERVICE=0" in (await new.restore(location)).data[0].message
 
     service = new.service("web")
     stopped = replace(service.spec, mode=replace(service.spec.mode, replicated=ReplicatedService(replicas=0)))
