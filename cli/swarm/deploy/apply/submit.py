@@ -24,7 +24,7 @@ from cli.swarm.common.retry import apply_once, call_with_retries
 from cli.swarm.common.services import has_completed
 from cli.swarm.deploy.apply.failure import Explained
 from cli.swarm.deploy.apply.readback import changes_by_others, describe_deviations, with_changes_since
-from cli.swarm.deploy.model import IMAGE_ID, StackService
+from cli.swarm.deploy.model import IMAGE_ID, StackService, written_sources_by_path
 from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.progress import is_rolled_back, is_stuck, job_iteration_of, read_state
@@ -69,6 +69,7 @@ class Submitter:
         self.confirm = confirm
         self._send_logins = options.with_registry_auth
         self._ignore_majority = options.ignore_majority
+        self._given_up_paths = {place for place in options.empty_volumes if place.startswith("/")}
         self.submitted: dict[str, ServiceSpec] = {}
         """The specs that were sent, as the managers store them. A request may have been lost."""
 
@@ -126,6 +127,9 @@ class Submitter:
             stuck = call_with_retries(partial(is_stuck, self._client, before))
         # The file may have got `restart: always` since, which changes no spec.
         if self.plan.stack.is_from_file and not service.may_complete and has_completed(before, tasks):
+            stuck, baseline = True, Baseline(exists=True)
+        # Giving up a missing directory changes no spec either, and the user expects the service to run afterwards.
+        if report.waiting and not self._given_up_paths.isdisjoint(written_sources_by_path(spec).values()):
             stuck, baseline = True, Baseline(exists=True)
         # A deployment that changes nothing is run in order to complete an earlier one, or to restart a service.
         is_retry = not changed and (stuck or has_unplaced_replica(report, tasks))
