@@ -27,7 +27,8 @@ DATA_HINT: Final = (
     "label shoal.disposable"
 )
 BUILD_HINT: Final = "move that file out of the project, and deploy again"
-SET_UP_HINT: Final = "set it up with shoal site set"
+SET_UP_COMMAND: Final = "shoal site set --repository LOCATION --credentials FILE --key-file FILE"
+SET_UP_HINT: Final = f"set it up with {SET_UP_COMMAND}"
 RESTORE: Final = "restore"
 PRESENT: Final = "present"
 NO_BACKUP: Final = "no backup"

@@ -7,6 +7,7 @@ from api.types.labels import DISPOSABLE
 from api.types.mountsharing import place_of
 from api.types.objects import Service
 from api.types.overview import Problem
+from api.types.site import SET_UP_COMMAND
 from base.clock import NS
 from manager.labels import backuppolicy
 from manager.spec.checks import as_warning, swarm_problem
@@ -19,7 +20,7 @@ _NAMES_MAX: Final = 5
 
 _NO_REPOSITORY: Final = (
     "the site has no repository",
-    "set one up with shoal site set. If other tools back the hosts up, confirm that with shoal site off",
+    f"set one up with {SET_UP_COMMAND}. If other tools back the hosts up, confirm that with shoal site off",
 )
 _SAME_DISK: Final = (
     "the repository is on the same disk",
