@@ -71,7 +71,7 @@ async def apply_leftovers(file: Path, layer: Path, destination: str, ended_ns: i
         return  # a journal fits only the state in which its writer has left the file
     with tempfile.TemporaryDirectory(dir=layer.parent, prefix="journals-") as scratch:
         await to_its_end(asyncio.to_thread(_copy_journals, Root(layer), destination, Path(scratch, file.name)))
-        if os.listdir(scratch):
+        if not Root(Path(scratch)).is_empty():
             await to_its_end(_recover(file, {"/volume": Path(scratch), f"/volume/{file.name}": file}))
 
 
