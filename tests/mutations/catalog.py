@@ -53,8 +53,8 @@ MUTATIONS = (
     Mutation(
         name="a-task-starts-without-its-directory",
         file="worker/exec/filledpaths.py",
-        old="if self._is_recorded(task, path) and not",
-        new="if not self._is_recorded(task, path) and not",
+        old="if await self._is_missing(task, path):",
+        new="if await self._is_missing(task, path) and False:",
         loses="the rows on a disk that is not mounted",
         test="tests/unit/exec/test_filled_paths.py::test_a_task_is_rejected_until_its_directory_is_back_or_given_up",
         fails_with="DID NOT RAISE",

@@ -116,9 +116,12 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         assert state(api) == before, output
         # That deployment was no new release, so a rollback must not claim to have undone it.
         rollback = project.shoald("rollback", "s", "--dry-run")
-        assert b"no earlier revision" in rollback.stderr or release == V0_2_0, rollback.stdout
-        reports = api.ok("GET", "/swarm/status")
-        assert not [problem for report in reports for problem in report["Problems"] if "write" in problem["What"]]
+        # Only with these two releases has it changed a label.
+        assert b"no earlier revision" in rollback.stderr or release in (V0_2_0, V0_5_0), rollback.stdout
+        problems = [problem for report in api.ok("GET", "/swarm/status") for problem in report["Problems"]]
+        writers = {problem["Name"]: problem["Severity"] for problem in problems if "write" in problem["What"]}
+        assert writers.pop("s_api") == "warning", "its replicas lack the label, and keep running"
+        assert writers == ({"s_pair": "warning"} if release == V0_5_0 else {})
         if release == V0_10_0:
             project.prefix = old_client
             assert "nothing would change" in project.deploy("s", "--dry-run")
