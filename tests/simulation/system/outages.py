@@ -24,6 +24,11 @@ class Outage:
     """A pattern that a message about it contains."""
 
 
+def _leaves_open(message, outage):
+    """The resolution of one effect of a dead host names that host too, and lists it as still open."""
+    return not message.is_resolution or bool(re.search(f"Still open: .*(?:{outage.words})", message.text))
+
+
 class Monitor:
     def __init__(self, world, user):
         self._world, self._user = world, user
@@ -154,14 +159,14 @@ class Monitor:
         """A chat may get only the titles, so there any message counts that came with or after the webhook's."""
         about = [message for message in self._world.receivers.hook.messages if re.search(outage.words, message.news)]
         during = [message for message in about if message.time_s >= outage.began_s and not message.is_resolution]
-        still_open = [message for message in about[-1:] if not message.is_resolution]
+        still_open = [message for message in about[-1:] if _leaves_open(message, outage)]
         reported = during or still_open
         if receiver.type == "webhook":
             return bool(reported)
         # An earlier message to the chat counts only if it left this fault open. The webhook may be down, or may have
         # just got a further message that is still on its way to the chat.
         named = [message for message in receiver.messages if re.search(outage.words, message.news)]
-        if named and not named[-1].is_resolution:
+        if named and _leaves_open(named[-1], outage):
             return True
         since_s = min(outage.began_s, reported[0].time_s - LOOK_S) if reported else outage.began_s - LOOK_S
         return any(message.time_s >= since_s and not message.is_resolution for message in receiver.messages)

@@ -16,7 +16,7 @@ from tests.simulation.system.user import TIMEOUT
 
 SINCE = 110_000
 GUARANTEE = "no failed request"
-WEB = Service("web", "web", volume="files", moves=True)
+WEB = Service("web", "web", volume="files", moves=True, replicas=1)
 INTERVAL_S = 0.3
 AT_ONCE_S = 5.0
 """The time in which all proxies learn of a change."""
