@@ -116,7 +116,7 @@ SMOOTH = {
     "a single-page app": single_page(SINGLE_PAGE),
     "a single-page app with shoal.assets": single_page(SINGLE_PAGE, label("assets", "/www/assets")),
     "a single-page app with a 404 for assets": single_page(SINGLE_PAGE + ASSETS),
-    "collectstatic, two replicas": collected(CHECK, TWO),
+    "collectstatic, two replicas": collected(CHECK, TWO, label("share-volumes", "true")),
     "collectstatic, start-first": collected(CHECK, START_FIRST),
 }
 """No request fails."""
