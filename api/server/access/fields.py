@@ -245,7 +245,7 @@ FIELDS: Final[dict[str, Fields]] = {
         EmptyVariables=hide_all,
         JobFiles=hide_entries,
         RootCommits=hide_entries,
-        Checkout=hide_all,
+        Checkout=mask_text,
         PrivateFields=hide_entries,
         ValueSpans=hide_entries,
     ),

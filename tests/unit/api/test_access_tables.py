@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from api.rules.specs.specdiff import logged_differences
@@ -12,6 +13,7 @@ from api.server.access.redact import find_unclassified, redact_json
 from api.server.access.routes import ADMINS, AUDITED, READERS, Unfiltered
 from api.types.base import Api
 from api.types.labels import BACKUP_REPOSITORY
+from api.types.stacks import Origin
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from api.types.swarm_views import ServiceView
 from daemon.config.settings import Config
@@ -51,6 +53,13 @@ def test_every_field_that_readers_can_request_is_classified() -> None:
     kinds = [rule.kind for rule in READERS.values() if not isinstance(rule, Unfiltered)]
     if missing := {field for kind in kinds for field in find_unclassified(kind)}:
         pytest.fail(FIELDS + "\n".join(f"  {name}" for name in sorted(missing)), pytrace=False)
+
+
+def test_a_client_decodes_the_origin_that_a_reader_gets() -> None:
+    origin = Origin(checkout="digest", empty_variables=["A"], job_files={"job": "digest"}, root_commits=["digest"])
+    shown = redact_json(Origin, msgspec.json.encode(origin))
+    assert b"digest" not in shown
+    assert msgspec.json.decode(shown, type=Origin).checkout == masks.HIDDEN
 
 
 class Unlisted(Api):
