@@ -117,5 +117,6 @@ class PresentTags:
             self._errors[tag] = error.message
         with self._changed:
             self._digests[tag] = digest
-            self._deadline_s = max(self._deadline_s, time.monotonic() + RESPONSE_S * bool(digest))
+            if digest:
+                self._deadline_s = max(self._deadline_s, time.monotonic() + RESPONSE_S)
             self._changed.notify_all()
