@@ -64,6 +64,7 @@ class Node:
         """The proxy's ends of its connections to the tasks."""
         self.received: list[str] = []
         """The method and the target of each request that has reached a task."""
+        (directory.parent / "ca.pem").write_bytes(CA)  # once, because several curl processes read it at a time
 
     async def apply(self, *services: OverlayService, is_cut_off: bool = False, **listeners: Any) -> str:
         """Returns the proxy's error."""
@@ -95,7 +96,6 @@ class Node:
 
     async def curl(self, url: str, *options: str) -> str:
         """Its output, and then the status of each request. Without `--http1.1`, it uses HTTP/2 for HTTPS."""
-        (self.directory.parent / "ca.pem").write_bytes(CA)
         argv = ("curl", "-qs", "--cacert", "ca.pem", "--connect-to", "::127.0.0.1:", "-w", " %{http_code}", "-m", "30")
         process = await asyncio.create_subprocess_exec(
             *argv, *options, url, stdout=asyncio.subprocess.PIPE, cwd=self.directory.parent, env={"PATH": os.defpath}
