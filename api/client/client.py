@@ -55,6 +55,7 @@ class Client:
         self._ahead: list[tuple[Request, Response | Unreachable]] = []
         self._is_listing = False
         self._can_pipeline = True
+        self._on_unavailable: Callable[[], None] | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -77,6 +78,22 @@ class Client:
         finally:
             self.timeout_s = before
 
+    @contextlib.contextmanager
+    def on_unavailable(self, action: Callable[[], None]) -> Iterator[None]:
+        """Within a block, `request` calls `action` before it raises Unavailable. The request is not repeated."""
+        before, self._on_unavailable = self._on_unavailable, action
+        try:
+            yield
+        finally:
+            self._on_unavailable = before
+
+    def switch_to(self, other: Client) -> None:
+        """Further requests go to the daemon of `other`, which must not be used or closed afterwards."""
+        self.disconnect()
+        self.transport.close()
+        self.target, self.transport, self._connection = other.target, other.transport, other._connection
+        self._ahead = []
+
     def disconnect(self) -> None:
         """The next request opens a new connection."""
         if self._connection is not None:
@@ -98,6 +115,14 @@ class Client:
         request = Request(method, self._build_url(path, query), *_encode_body(body, headers))
         if self._is_listing:
             raise _Listed([request])
+        try:
+            return self._send(request)
+        except Unavailable:
+            if self._on_unavailable is not None:
+                self._on_unavailable()
+            raise
+
+    def _send(self, request: Request) -> bytes:
         if (response := self._take_ahead(request)) is None:
             with self._use_connection() as connection:
                 connection.request(*request)
@@ -113,7 +138,9 @@ class Client:
         response, or that error, without a round trip.
 
         A response is used once. Any other request discards them all, so none is older than a change, a repetition or a
-        wait's next poll. The block need not use them all, so the requests must be harmless to make and to repeat.
+        wait's next poll. The block need not use them all, so the requests must be harmless to make and to repeat. Only
+        the first is never repeated here, so it may be a change if the block begins with it. The others are handled
+        after it, also if it fails.
 
         A function is called, and stopped at its first request. It must have no effect before that. If it begins with a
         `read_ahead` of its own, all those requests count.

@@ -1,7 +1,7 @@
 """Chooses the manager for a command: that of its docker context, or another one of the same swarm.
 
-The choice is made once, by requests that only read, before the command sends any of its own. So no change reaches two
-managers, and what a command has on one host, such as a build or an exec, stays within its reach.
+The choice is made by requests that only read, before the command sends any of its own. So what a command has on one
+host, such as a build or an exec, stays within its reach. Only a deployment chooses again, with `replace_manager`.
 """
 
 import contextlib
@@ -14,6 +14,7 @@ from typing import Final
 
 from api.client import contextfile
 from api.client.client import Client, Unreachable
+from api.client.responses import decode
 from api.client.target import Target
 from api.errors import Conflict, NotInSwarm, ShoalError, Unavailable
 from api.rules.network import managerlist
@@ -46,18 +47,21 @@ class Probe:
         self.needs_leader = needs_leader
         self.manager = manager or Manager(host=client.target.host)
         self.version: Components | None = None
+        self.info = b""
+        """The response to `GET /info`."""
         self.swarm = ManagerList()
         self.error: ShoalError | None = None
 
     def run(self, swarm_id: str = "") -> None:
         """In one round trip, which the check of the release needs anyway. `swarm_id`: the only one to accept."""
         client, target = self.client, self.client.target
-        read_version, read_info = partial(client.get, "/version", Components), partial(client.get, "/info", _Info)
+        read_version, read_info = partial(client.get, "/version", Components), partial(client.request, "GET", "/info")
         # A manager lists the nodes only after a leader with a majority has confirmed its state.
         read_nodes = partial(client.get, "/nodes", list[NodeView], filters={"role": ["manager"]})
         try:
             with client.read_ahead([read_version, read_info, *([read_nodes] if self.needs_leader else [])]):
-                self.version, info = read_version(), read_info().swarm
+                self.version, self.info = read_version(), read_info()
+                info = decode(self.info, _Info).swarm
                 nodes = read_nodes() if self.needs_leader else []
             if info is None or info.cluster is None:
                 raise NotInSwarm("it is not a swarm manager")
@@ -158,8 +162,36 @@ def has_managers(target: Target) -> bool:
 def choose_manager(target: Target, *, needs_leader: bool) -> Probe:
     """The caller closes its client. Raises Unavailable if the context's manager does not respond and no other one
     serves. Its other errors are left to the command's own requests."""
-    known, began = contextfile.read_managers(target), time.monotonic()
-    own = Probe(Client(target), known.find(target.host), needs_leader=needs_leader)
+    known = contextfile.read_managers(target)
+    chosen = _race_managers(target, known, needs_leader=needs_leader)
+    if needs_leader:  # only then has it listed the managers
+        _remember(target, known, chosen)
+    return chosen
+
+
+def has_other_managers(target: Target) -> bool:
+    """Whether `replace_manager` has any to choose from."""
+    managers = contextfile.read_managers(target).managers if has_managers(target) else []
+    return len({manager.node_id for manager in managers}) > 1
+
+
+def replace_manager(client: Client) -> bool:
+    """After a request has failed: switches the client to another manager of its context, if its own does not serve and
+    that one does. Returns whether it has."""
+    target = client.target
+    try:
+        chosen = _race_managers(target._replace(may_prompt=False), contextfile.read_managers(target), needs_leader=True)
+    except Unavailable:
+        return False
+    if chosen.client.target.host == target.host:
+        with chosen.client:
+            return False
+    client.switch_to(chosen.client)
+    return True
+
+
+def _race_managers(target: Target, known: ManagerList, *, needs_leader: bool) -> Probe:
+    own, began = Probe(Client(target), known.find(target.host), needs_leader=needs_leader), time.monotonic()
 
     def stays() -> bool:
         # A refusal, as of a revoked certificate, is the swarm's answer.
@@ -170,7 +202,8 @@ def choose_manager(target: Target, *, needs_leader: bool) -> Probe:
         race.wait(HEAD_START_S)
         if not stays():
             others = [entry for entry in known.managers if entry.host != target.host]
-            race.start_others(target, others, known.swarm_id, needs_leader=needs_leader, login_like=target.host)
+            login_like = target.login_like or target.host
+            race.start_others(target, others, known.swarm_id, needs_leader=needs_leader, login_like=login_like)
         while not stays() and race.find_success() is None:
             has_responded = own in race.ended and not isinstance(own.error, Unreachable)
             if not race.wait(began + OTHERS_S - time.monotonic() if has_responded else None):
@@ -192,8 +225,6 @@ def choose_manager(target: Target, *, needs_leader: bool) -> Probe:
                 f"using the manager {chosen.manager.name} instead of {own.manager.shown_name} ({reason}). To switch "
                 f"the context, also for docker, run: shoal node use {chosen.manager.name}"
             )
-    if needs_leader:  # only then has it listed the managers
-        _remember(target, known, chosen)
     return chosen
 
 

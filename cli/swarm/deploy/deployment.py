@@ -15,7 +15,7 @@ from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, Stac
 from api.types.swarm import ServiceSpec
 from api.types.takeover import VerdictOptions
 from cli import consent, output
-from cli.swarm.common.failover import has_managers
+from cli.swarm.common.failover import has_managers, has_other_managers, replace_manager
 from cli.swarm.deploy import questions
 from cli.swarm.deploy.apply import leaderverdict, leftstate, summary
 from cli.swarm.deploy.apply.driver import Driver
@@ -78,10 +78,12 @@ class Deployment:
         if evidence is not None:
             revision.worked, revision.statuses = evidence.worked, evidence.statuses
         self._begin_revision(plan, revision, atomic=atomic)
-        rollout = Rollout(self._client, Submitter(self._client, plan, self._lock.confirm, options))
+        submitter = Submitter(self._client, plan, self._lock.confirm, options)
+        rollout = Rollout(self._client, submitter, has_other_managers=has_other_managers(self._client.target))
         driver = Driver(self._client, rollout, scope.list_terms(options.timeout, evidence, is_atomic=atomic), prober)
         try:
-            last_line = self._roll_out(driver, before)
+            with self._client.on_unavailable(partial(self._switch_managers, rollout)):
+                last_line = self._roll_out(driver, before)
         except KeyboardInterrupt:
             message = leftstate.describe_interruption(self._client, rollout, has_takeover=self._lock.has_takeover)
             raise Cancelled(message) from None
@@ -127,6 +129,11 @@ class Deployment:
             failure = to_record(list_lines(error), sorted(plan.changed))
             self._lock.finish(ResultBody(result=Result.REVERTED, failure=failure))
             raise
+
+    def _switch_managers(self, rollout: Rollout) -> None:
+        """The lock's token is valid at each manager, and the caller repeats its request as after an election."""
+        if rollout.may_switch_managers and replace_manager(self._client):
+            self._lock.restart_renewals()
 
     def _roll_out(self, driver: Driver, before: StackHistory) -> str:
         """Returns the last line."""

@@ -8,6 +8,7 @@ import signal
 import socket
 import threading
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -42,7 +43,7 @@ class Lock:
         self._client, self._path = client, stack_path(stack)
         self.token = secrets.token_hex(16)
         self._held = self._begun = False
-        self._released = threading.Event()
+        self._stop_renewals = threading.Event()
         self.revision = 0
         """The number of the one that this client has begun."""
         self.has_takeover = False
@@ -70,12 +71,24 @@ class Lock:
 
     def _hold(self) -> None:
         self._held = True
-        threading.Thread(target=self._renew_periodically, name="lock", daemon=True).start()
+        self._start_renewals(RENEW_S)
 
-    def _renew_periodically(self) -> None:
+    def restart_renewals(self) -> None:
+        """After a switch of managers. A renewal may wait for the earlier one for longer than the lock lasts."""
+        if self._held:
+            self._start_renewals(0)
+
+    def _start_renewals(self, delay_s: float) -> None:
+        self._stop_renewals.set()
+        self._stop_renewals = threading.Event()
+        renew = partial(self._renew_periodically, self._stop_renewals, delay_s)
+        threading.Thread(target=renew, name="lock", daemon=True).start()
+
+    def _renew_periodically(self, stop: threading.Event, delay_s: float) -> None:
         """On connections of its own. `confirm` reports a lost lock."""
         body = msgspec.json.encode(LockBody(token=self.token, renew=True))
-        while not self._released.wait(RENEW_S):
+        while not stop.wait(delay_s):
+            delay_s = RENEW_S
             with contextlib.suppress(ShoalError):
                 self._client.upload(f"{self._path}/lock", [body], "application/json")
 
@@ -114,7 +127,7 @@ class Lock:
                 output.warn(f"failed to record the result of this deployment: {error.message}")
 
     def release(self) -> None:
-        self._released.set()
+        self._stop_renewals.set()
         if self._held:
             with contextlib.suppress(ShoalError), self._client.timeout(RELEASE_S):  # it also expires
                 self._client.request("DELETE", f"{self._path}/lock", token=self.token)

@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import io
+import queue
 import re
 import subprocess
 from dataclasses import dataclass, field
@@ -106,19 +107,39 @@ class Event:
         for wake in self._waiters:
             wake()
 
-    def wait(self, timeout_s):
+    def wait(self, timeout_s=None):
         return self._is_set or _wait(_COMMAND.get().host.network.loop, self._waiters.append, timeout_s)
+
+
+class Queue:
+    """As `queue.SimpleQueue`."""
+
+    def __init__(self):
+        self._items, self._wake = [], lambda: None
+
+    def put(self, item):
+        self._items.append(item)
+        self._wake()
+
+    def get(self, timeout):
+        if not self._items:
+            _wait(_COMMAND.get().host.network.loop, lambda wake: setattr(self, "_wake", wake), timeout)
+        if not self._items:
+            raise queue.Empty
+        return self._items.pop(0)
 
 
 class Transport:
     """Satisfies `api.client.transport.Transport`."""
 
     def __init__(self, world, target):
-        self._network = world.network
+        self._network, self._target = world.network, target
 
     def connect(self):
-        _COMMAND.get().round_trips += 1
-        return _Socket(self._network.connect(_COMMAND.get().host.address, API_PORT))
+        command = _COMMAND.get()
+        command.round_trips += 1
+        address = self._target.url.hostname if self._target.context else command.host.address
+        return _Socket(self._network.connect(address, API_PORT))
 
     def failure(self):
         return ""

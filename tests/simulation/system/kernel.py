@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import itertools
 import os
+import queue
 import random
 import signal
 import socket
@@ -20,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 import api.client.client
 import cli.swarm.common.compose
+import cli.swarm.common.failover
 import cli.swarm.deploy.lock
 import daemon.swarm.addresses
 import daemon.swarm.node
@@ -100,9 +102,10 @@ def _threads(loop):
 
     make_health, taskhealth.Health.__init__ = taskhealth.Health.__init__, note_process
     signal.signal = lambda number, handler: signal.SIG_DFL
-    cli.swarm.deploy.lock.threading = SimpleNamespace(
+    cli.swarm.deploy.lock.threading = cli.swarm.common.failover.threading = SimpleNamespace(
         Thread=lambda target, **options: Thread(loop, target), Event=client.Event
     )
+    cli.swarm.common.failover.queue = SimpleNamespace(SimpleQueue=client.Queue, Empty=queue.Empty)
 
 
 def _disks():

@@ -174,10 +174,11 @@ class World:
     def default_manager(self):
         return (self.working_managers() or [self.hosts[MANAGERS[0]]])[0]
 
-    async def shoal(self, *words, host=None, accident=None):
+    async def shoal(self, *words, host=None, accident=None, context=""):
+        """`context`: a docker context for that host, in place of its address."""
         self.project.write(self.project_directory)
         command = Command(host or self.default_manager(), self.project, accident)
-        target = f"--host=tcp://{command.host.address}:2375"
+        target = f"--context={context}" if context else f"--host=tcp://{command.host.address}:2375"
         return await self._run(command, ["shoal", *words], lambda: _exit_status(shoal_main, [target, *words]))
 
     async def shoal_without_terminal(self, *words):

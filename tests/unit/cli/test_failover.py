@@ -185,6 +185,28 @@ def test_another_manager_stands_in(swarm, failure, monkeypatch, capsys):
     assert any(request.endswith("/_ping") for request in swarm.m3.requests)  # so it has passed both TLS checks
 
 
+def test_a_client_switches_managers_only_if_its_own_stays_away_and_never_repeats_a_change(swarm):
+    swarm.m1.loses_changes = True
+    with open_client() as client, client.on_unavailable(lambda: failover.replace_manager(client)):
+        with pytest.raises(Unreachable):
+            client.request("POST", "/change")
+        assert (client.target, swarm.m2.requests) == (resolve(), [])
+        swarm.m1.errors["/nodes"] = "Unavailable"
+        swarm.m2.swarm_id = "another"
+        with pytest.raises(Unreachable):
+            client.request("POST", "/change")
+        assert (client.target.host, client.target.is_substitute) == (swarm.m3.url, True)
+        assert "POST /change" not in swarm.m3.requests
+        client.request("POST", "/change")
+        assert swarm.m3.requests[-1] == "POST /change"
+        swarm.m3.errors["/nodes"] = "Unavailable"
+        assert not failover.replace_manager(client)
+        del swarm.m1.errors["/nodes"]
+        assert failover.replace_manager(client)
+        assert client.target.host == swarm.m1.url
+    assert known_names() == ["m1", "m2", "m3"]
+
+
 def test_a_slow_manager_is_not_given_up(swarm, monkeypatch):
     monkeypatch.setattr(failover, "HEAD_START_S", 0)
     monkeypatch.setattr(failover, "OTHERS_S", 0)

@@ -4,6 +4,7 @@ import contextlib
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import takewhile
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -21,12 +22,17 @@ from cli.swarm.deploy.model import StackService
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.progress import is_rolled_back, job_iteration_of, read_progress
 
+SILENCE_S: Final = 15.0
+"""A host that is off closes no connection. This is longer than a manager waits for a leader, and short enough to renew
+the lock through another manager."""
+
 
 class Rollout:
     """It decides nothing. Its methods raise the managers' errors."""
 
-    def __init__(self, client: Client, submitter: Submitter) -> None:
+    def __init__(self, client: Client, submitter: Submitter, *, has_other_managers: bool = False) -> None:
         self._client, self._submitter = client, submitter
+        self._has_other_managers = has_other_managers
         self.submitted = submitter.submitted
         self.waiting = list(self.plan.stack.services)
         self.watches: dict[str, Watch] = {}
@@ -39,6 +45,11 @@ class Rollout:
     @property
     def plan(self) -> Plan:
         return self._submitter.plan
+
+    @property
+    def may_switch_managers(self) -> bool:
+        """Only the first manager has the builds of the services that are not sent yet."""
+        return self._has_other_managers and all(self._is_unplanned(service.spec.name) for service in self.waiting)
 
     def begin(self) -> None:
         """Everything but the creation and update of services. Removals come last, just before their successors."""
@@ -112,7 +123,8 @@ class Rollout:
             progress_reads[name] = partial(read_progress, self._client, watch.id, change)
             view_reads[name] = partial(self._client.get, f"/services/{watch.id}", ServiceView)
         expected = [view_reads[name] for name in names if with_specs or self._is_under_way(name)]
-        with self._client.read_ahead([*progress_reads.values(), *expected]):
+        timeout_s = SILENCE_S if self.may_switch_managers else self._client.timeout_s
+        with self._client.timeout(timeout_s), self._client.read_ahead([*progress_reads.values(), *expected]):
             for name, read in progress_reads.items():
                 watch, progress = self.watches[name], call_with_retries(read)
                 self.seen[name] = Seen(progress=progress, is_awaited=watch.is_awaited, has_listened=watch.has_listened)
