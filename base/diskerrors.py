@@ -32,6 +32,15 @@ def is_disk_failure(error: BaseException) -> bool:
     return isinstance(error, OSError) and error.errno in _FAILS
 
 
+def is_caused_by_full_disk(error: BaseException) -> bool:
+    """Whether the error, or one of its causes, comes from a disk of this host that is full."""
+    return any(_reports_full_disk(cause) for cause in _iter_causes(error))
+
+
+def _reports_full_disk(error: BaseException) -> bool:
+    return getattr(error, "errno", 0) in _FULL or _sqlite_code(error) == sqlite3.SQLITE_FULL
+
+
 def refuses(directory: Path, size: int) -> str:
     """Why the disk of a directory does not take a file of this size; empty: it does. Blocking."""
     try:
@@ -56,7 +65,7 @@ def describe(error: BaseException) -> str:
     if usage.f_flag & os.ST_RDONLY or getattr(error, "errno", 0) == errno.EROFS:
         return f"the disk of {path} is read-only"
     free, size = usage.f_bavail * usage.f_frsize, usage.f_blocks * usage.f_frsize
-    if getattr(error, "errno", 0) in _FULL or _sqlite_code(error) == sqlite3.SQLITE_FULL or free == 0:
+    if _reports_full_disk(error) or free == 0:
         if free and not usage.f_favail:
             return f"{NO_SPACE} {path} (no file can be added: all {usage.f_files} inodes are in use)"
         unit, name = (1e9, "GB") if size >= 1e9 else (1e6, "MB")

@@ -8,7 +8,8 @@ separates holders of a worker's token from managers.
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from api.errors import Forbidden, Unauthorized
+from api.errors import Unauthorized
+from api.rpc.codes import NodeRemoved
 from api.rpc.server import subject_of
 from api.types.objects import Cluster
 from base.clock import NS
@@ -82,7 +83,7 @@ class Authorities:
             if subject.cluster_id != self.cluster_id:
                 raise Unauthorized("the certificate belongs to another swarm")
             if subject.node_id in self.removed:
-                raise Forbidden(f"node {subject.node_id} was removed from the swarm")
+                raise NodeRemoved(subject.node_id)
         self._check_signer(certificate, role, chain_pem)
 
     def _check_signer(self, certificate: x509.Certificate, role: str, chain_pem: bytes) -> None:

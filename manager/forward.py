@@ -16,13 +16,13 @@ import msgspec
 
 from api import errors
 from api.rpc.client import Exchanges
+from api.rpc.codes import HandingOver, NotLeader
 from api.rpc.server import Peer
 from api.rpc.swarm_methods import CONTROL_CALL
 from api.types.dispatch import ForwardRequest, ForwardResponse
 from base import decoding
 from base.supervise import TaskOwner, run_alongside
 from manager import operations as ops
-from raft.errors import HandingOver, NotLeader
 
 NO_LEADER = (
     "rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few managers are "
@@ -35,8 +35,6 @@ ANYWHERE_TIMEOUT_S = 10.0
 """Connecting has a limit of its own within this time."""
 POLL_S = 0.1
 READ_POLL_S = 1.0
-_NOTHING_DONE = (str(NotLeader().message).partition(";")[0], HandingOver().message)
-"""Prefixes of these errors: across the wire their kind is Unavailable, like others."""
 _UNSCOPED = (ops.GetMembers, ops.GetUsage, ops.GetProblemTimes, ops.RequestTunnel, ops.CreateVersionKey)
 """Reads need them, and they store nothing that a client has sent."""
 Scoper = Callable[[ops.Operation], Awaitable[ops.Scoped]]
@@ -173,9 +171,8 @@ class LeaderLink:
                 if status.leader_addr and status.leader_id != status.raft_id:
                     await self._admit(operation)
                     return await self._forward(status.leader_addr, operation)
-            except errors.Unavailable as error:
-                if not _was_nothing_done(error):
-                    raise
+            except NotLeader, HandingOver:
+                pass  # nothing was done, so the operation is safe to repeat
             wait.check()
             await asyncio.sleep(POLL_S)
 
@@ -210,7 +207,7 @@ class LeaderLink:
         if not status.is_leader:
             if isinstance(operation, ops.MoveMember) and operation.node_id == peer.node_id:
                 self._heard(operation)
-            raise NotLeader(status.leader_id, status.leader_addr)
+            raise NotLeader(status.leader_addr)
         await self._admit(operation)
         return ForwardResponse(result=msgspec.msgpack.encode(await self._handlers[kind](operation)))
 
@@ -244,8 +241,3 @@ class LeaderLink:
 
 def _encode_request(operation: ops.Operation) -> ForwardRequest:
     return ForwardRequest(method=ops.WIRE_NAMES[type(operation)], arguments=msgspec.msgpack.encode(operation))
-
-
-def _was_nothing_done(error: errors.Unavailable) -> bool:
-    """Whether the error means that the asked manager did not lead, or was about to stop, and so did nothing."""
-    return error.message.startswith(_NOTHING_DONE)

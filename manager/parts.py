@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 
 from api import errors
+from api.rpc.codes import NotLeader
 from api.rpc.methods import Method
 from api.rpc.server import Handler
 from api.rpc.swarm_methods import (
@@ -70,7 +71,6 @@ from manager.tunnels import Tunnels
 from manager.updates.configrollout import ConfigRollout
 from manager.volumes.loop import VolumeController
 from manager.wireguard.loop import WireGuardLoop
-from raft.errors import NotLeader
 from raft.node import RaftNode
 from raft.transport.grpc import GrpcTransport
 
@@ -226,5 +226,4 @@ class Parts:
 
 
 def _not_leader_error(raft: RaftNode) -> errors.Unavailable:
-    status = raft.status()
-    return NotLeader(status.leader_id, status.leader_addr)
+    return NotLeader(raft.status().leader_addr)

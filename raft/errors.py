@@ -15,23 +15,6 @@ def fail(waiter: asyncio.Future[Any], error: Exception) -> None:
         waiter.exception()
 
 
-class NotLeader(Unavailable):
-    """This member can't take the request: ask `leader_id` at `leader_addr` (0 and "" without a known leader)."""
-
-    def __init__(self, leader_id: int = 0, leader_addr: str = "") -> None:
-        where = f"the leader is at {leader_addr}" if leader_addr else "no leader is known"
-        super().__init__(f"this manager is not the leader; {where}")
-        self.leader_id = leader_id
-        self.leader_addr = leader_addr
-
-
-class HandingOver(Unavailable):
-    """The leader is handing over and takes no proposals meanwhile; nothing was done."""
-
-    def __init__(self) -> None:
-        super().__init__("leadership is being handed over")
-
-
 class LeadershipLost(Unavailable):
     """The leader stepped down before the proposal was committed: its outcome is not known."""
 

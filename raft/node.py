@@ -17,11 +17,12 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from api.errors import Conflict, ShoalError, Unavailable
+from api.rpc.codes import NotLeader
 from base.offload import Pool
 from raft.core.membership import AddLearner, Change, Membership, Promote, Remove, UpdateAddr
 from raft.core.messages import NOBODY, Entry, EntryKind, Message, Ready, Snapshot, Stored, first_member
 from raft.core.raft import Raft
-from raft.errors import LeadershipLost, LogRolledBack, NotLeader, fail
+from raft.errors import LeadershipLost, LogRolledBack, fail
 from raft.interfaces import Applied, RaftConfig, StateMachine
 from raft.metrics import Metrics
 from raft.reads import ReadPoints

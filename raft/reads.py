@@ -11,8 +11,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from api.rpc.codes import NotLeader
 from raft.core.messages import ReadState
-from raft.errors import NotLeader, fail
+from raft.errors import fail
 
 if TYPE_CHECKING:
     from random import Random

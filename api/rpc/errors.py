@@ -1,8 +1,15 @@
-"""Error kinds across the wire: a gRPC status for foreign clients, and our own kind and message in its details."""
+"""Errors across the wire: a gRPC status for foreign clients, our own kind and message in its details, and the code of
+`codes.py` in the trailing metadata."""
 
 import grpc
+import msgspec
 
 from api import errors
+from api.rpc import codes
+from base import decoding
+
+CODE_KEY = "shoal-error-bin"
+"""Its value is the code and the details, in MessagePack. The code is empty for an error without one."""
 
 _WIRE: dict[type[errors.ShoalError], tuple[str, grpc.StatusCode]] = {
     errors.NotFound: ("NotFound", grpc.StatusCode.NOT_FOUND),
@@ -38,6 +45,20 @@ def to_status(error: errors.ShoalError) -> tuple[grpc.StatusCode, str]:
     return status, f"{name}: {error.message}"
 
 
+def to_metadata(error: errors.ShoalError) -> tuple[tuple[str, bytes], ...]:
+    """The trailing metadata a server answers with."""
+    code = (error.CODE, error.details) if isinstance(error, codes.CodedError) else ("", {})
+    return ((CODE_KEY, msgspec.msgpack.encode(code)),)
+
+
+def _with_code(error: errors.ShoalError, encoded: bytes | None) -> errors.ShoalError:
+    if encoded is None:  # from a node of release 0.10.0
+        return codes.recognize(error)
+    code, details = decoding.from_msgpack(encoded, tuple[str, dict[str, str]])
+    # A later release may send a code that this one lacks. The kind still holds.
+    return codes.BY_CODE[code](**details) if code in codes.BY_CODE else error
+
+
 def from_details(details: str) -> errors.ShoalError | None:
     """The error behind the details of `to_status`; None for other text."""
     name, _, message = details.partition(": ")
@@ -47,7 +68,7 @@ def from_details(details: str) -> errors.ShoalError | None:
 def from_rpc(error: grpc.aio.AioRpcError) -> errors.ShoalError:
     """The error kind a client raises for a failed call. A transport failure is `NoResponse`."""
     if (known := from_details(error.details() or "")) is not None:
-        return known
+        return _with_code(known, dict(tuple(error.trailing_metadata() or ())).get(CODE_KEY))
     if error.code() == grpc.StatusCode.CANCELLED:
         return errors.Cancelled("the call was cancelled")
     if error.code() == grpc.StatusCode.DEADLINE_EXCEEDED:

@@ -13,7 +13,7 @@ from cryptography.x509.oid import NameOID
 
 from api import errors
 from api.rpc import wakeups
-from api.rpc.errors import to_status
+from api.rpc.errors import to_metadata, to_status
 from api.rpc.methods import MESSAGE_BYTES_MAX, Method, Shape
 
 log = logging.getLogger(__name__)
@@ -199,7 +199,7 @@ async def _abort_with_error(context: grpc.aio.ServicerContext, method: Method[An
         log.error("rpc handler failed method=%s", method.path, exc_info=error)
         error = errors.Internal("internal error; see the manager's log")
     code, details = to_status(error)
-    await context.abort(code, details)
+    await context.abort(code, details, to_metadata(error))
 
 
 def host_of(address: str) -> str:

@@ -14,6 +14,7 @@ from functools import partial
 import msgspec
 
 from api import errors
+from api.rpc.codes import NodeRemoved, NotLeader
 from api.types.dispatch import RaftJoinResponse, RaftPeer
 from api.types.objects import Certificate, ManagerStatus, Node
 from api.types.swarm import NodeSpec
@@ -23,7 +24,7 @@ from manager.controlapi.featurelevel import check_joiner
 from manager.spec.releases import refuse_outdated_node
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from raft.errors import LeadershipLost, NotLeader
+from raft.errors import LeadershipLost
 from raft.node import RaftNode
 
 log = logging.getLogger(__name__)
@@ -156,7 +157,7 @@ class Membership:
             if node is None:
                 cluster = batch.view.cluster()
                 if cluster is not None and operation.node_id in cluster.removed_nodes:
-                    raise errors.Forbidden(f"node {operation.node_id} was removed from the swarm")
+                    raise NodeRemoved(operation.node_id)
                 spec = NodeSpec(role=operation.role, availability=operation.availability or "active")
                 node = Node(id=operation.node_id, spec=spec)
             elif operation.role != role_now(node):

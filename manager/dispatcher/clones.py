@@ -6,7 +6,7 @@ have moved and left a dead connection behind. The proof is a sign of life from t
 
 from typing import Final
 
-from api import errors
+from api.rpc.codes import IdentityInUse
 from api.types.objects import Node, NodeState
 from manager.dispatcher.sessions import Session
 
@@ -49,6 +49,6 @@ class Clones:
         del self._refused_at[node_id]
         return True
 
-    def _clone_error(self, node_id: str, holder: str, now: float) -> errors.Conflict:
+    def _clone_error(self, node_id: str, holder: str, now: float) -> IdentityInUse:
         self._refused_at[node_id] = now
-        return errors.Conflict(f"another host, at {holder}, runs as node {node_id}")
+        return IdentityInUse(node_id, holder)

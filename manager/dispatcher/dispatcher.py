@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from api import errors
+from api.rpc.codes import NodeRemoved
 from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer, host_of
 from api.rpc.swarm_methods import (
@@ -486,7 +487,7 @@ class Dispatcher:
                 for change in (await watch.next()).changes:
                     if change.new is None:
                         self._liveness.forget(change.id)
-                        self._sessions.end(change.id, errors.Forbidden(f"node {change.id} was removed from the swarm"))
+                        self._sessions.end(change.id, NodeRemoved(change.id))
 
     async def _set_state(self, node_id: str, state: NodeState, message: str, addr: str) -> None:
         def change(batch: Batch) -> None:

@@ -7,19 +7,17 @@ from typing import Final
 import grpc
 import msgspec
 
-from api.errors import Forbidden, ShoalError
+from api.errors import ShoalError
 from api.rpc.client import Exchanges
+from api.rpc.codes import NodeRemoved, NotLeader
 from api.rpc.swarm_methods import CONTROL_CALL
 from api.types.dispatch import ForwardRequest
 from api.types.objects import Node
 from manager import operations as ops
 from manager.problems.leaderless import Contacts
 from manager.store.store import Store
-from raft.errors import NotLeader
 
 RESPONSE_S: Final = 3.0
-_WITHOUT_LEADER: Final = NotLeader().message
-_FOLLOWER: Final = _WITHOUT_LEADER.partition(";")[0]
 
 
 async def ask_managers(store: Store, own: str, channels: Callable[[str], grpc.aio.Channel]) -> Contacts:
@@ -33,15 +31,13 @@ async def ask_managers(store: Store, own: str, channels: Callable[[str], grpc.ai
             async with asyncio.timeout(RESPONSE_S):
                 await way.call(request, timeout=RESPONSE_S)
             led.add(node_id)
-        except TimeoutError:
-            unreachable.add(node_id)
-        except ShoalError as error:
-            if isinstance(error, Forbidden) and error.message.endswith(f"node {own} was removed from the swarm"):
-                refusing.add(node_id)
-            elif not error.message.startswith(_FOLLOWER):
-                unreachable.add(node_id)
-            elif error.message != _WITHOUT_LEADER:
+        except NodeRemoved:
+            refusing.add(node_id)
+        except NotLeader as error:
+            if error.leader_addr:
                 led.add(node_id)
+        except ShoalError, TimeoutError:
+            unreachable.add(node_id)
         finally:
             await way.close()
 

@@ -8,6 +8,7 @@ commit of an entry of the leader's term (thesis §4.1 as corrected). A leader st
 from collections import deque
 
 from api.errors import Conflict, InvalidArgument, NotFound, Unavailable
+from api.rpc.codes import HandingOver
 from raft.core import membership, quorum
 from raft.core.member import Member
 from raft.core.membership import Change
@@ -27,7 +28,6 @@ from raft.core.messages import (
 )
 from raft.core.progress import Flow, Progress
 from raft.core.reads import PendingReads
-from raft.errors import HandingOver
 
 
 def _entry_size(data: bytes) -> int:

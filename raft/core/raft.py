@@ -12,6 +12,7 @@ others in a `Ready`.
 
 from typing import TYPE_CHECKING
 
+from api.rpc.codes import NotLeader
 from raft.core.candidate import Campaign
 from raft.core.follower import Follower
 from raft.core.leader import Leadership
@@ -42,7 +43,6 @@ from raft.core.messages import (
     VoteReply,
 )
 from raft.core.removal import FormerMembers, RemovalClaims
-from raft.errors import NotLeader
 
 if TYPE_CHECKING:
     from random import Random
@@ -230,7 +230,7 @@ class Raft(Member):
 
     def _must_lead(self) -> Leadership:
         if self.leading is None:
-            raise NotLeader(self.leader, self.membership.addr(self.leader) or "")
+            raise NotLeader(self.membership.addr(self.leader) or "")
         return self.leading
 
     # Changes of role

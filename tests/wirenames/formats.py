@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from api import errors
+from api.rpc import codes
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
 from api.rules.wording import taskerrors
@@ -36,7 +37,7 @@ from daemon.site import repository as site_repository
 from daemon.site import state as site_state
 from daemon.swarm import state
 from daemon.ui import wire as ui
-from manager import forward, operations
+from manager import operations
 from manager.cluster import raftkeys
 from manager.store import memory, tables
 from manager.store.transitions import Component
@@ -142,7 +143,7 @@ CONSTANTS = {
     "certificate roles": (certificates.ROLES, certificates.ROLE_PREFIX, certificates.JOIN_PREFIX),
     "certificate names": (certificates.RENEW_UNIT, tls.MANAGER_NAME),
     "engine database own record": (file._OWN, file._SEQUENCE),
-    "errors after which a forwarded operation is retried": forward._NOTHING_DONE,
+    "error code key": rpc_errors.CODE_KEY,
     "full disk in task errors": NO_SPACE,
     "ingress sandbox": networks.INGRESS_SANDBOX,
     "monitor command line": Path(
@@ -190,7 +191,6 @@ DICT_PROTOCOLS = {
 }
 TEXTS = (
     # One node looks for these in messages that another node, of any release, wrote.
-    " was removed from the swarm",
     "No such image",
     "non-zero exit",
     "out of memory",
@@ -227,6 +227,8 @@ def names() -> Iterator[str]:
     for kind in errors.KINDS:
         status, details = rpc_errors.to_status(kind("message"))
         yield f"error {details}: {status.name}"
+    for code, coded in codes.BY_CODE.items():
+        yield from (f"error code {code}: {sentence}" for sentence in coded.SENTENCES)
     for schema in (sqlite._SCHEMA, file._CREATE):
         yield from (f"sql {' '.join(statement.split())}" for statement in schema.split(";") if statement.strip())
     for protocol, modules in DICT_PROTOCOLS.items():

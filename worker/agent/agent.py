@@ -14,6 +14,7 @@ from pathlib import Path
 import grpc
 
 from api.errors import ShoalError, Unavailable
+from api.rpc.codes import IdentityInUse, NodeRemoved
 from api.rpc.methods import Method
 from api.types.dispatch import ManagerPeer, SessionMessage
 from api.types.objects import NodeDescription, TaskStatus
@@ -24,7 +25,7 @@ from base.logsetup import add_context
 from base.supervise import OnFailure, run_supervised
 from worker.agent.clockskew import ClockSeen
 from worker.agent.limits import ANNOUNCE_S, ASK_PAUSE_S, ASK_S, DESCRIBE_S
-from worker.agent.managers import Search, identity_holder, is_removal_error, leader_hint
+from worker.agent.managers import Search
 from worker.agent.session import Session
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
@@ -190,12 +191,13 @@ class Agent:
             if session_id:
                 previous, logged = session_id, {}
             if error is not None:
-                if is_removal_error(error):
+                if isinstance(error, NodeRemoved) and error.node_id == self._node_id:
                     self.is_removed = True
                     await self._tasks.retire_all()
                 _log_end(addr, error, again=logged.get(addr) == error.message)
                 logged[addr] = self.problem = error.message
-                self.identity_holder = identity_holder(error) or self.identity_holder
+                if isinstance(error, IdentityInUse):
+                    self.identity_holder = error.holder
             if pause_s := search.pause_s():
                 await asyncio.sleep(pause_s)
 
@@ -261,7 +263,7 @@ class Agent:
 def _log_end(addr: str, error: ShoalError, *, again: bool) -> None:
     """Each new reason of a manager is logged once at INFO: a node that is cut off for hours should not fill the log."""
     level = logging.DEBUG if again else logging.INFO
-    log.log(level, "session ended manager=%s leader=%s error=%s", addr, leader_hint(error.message) or "?", error)
+    log.log(level, "session ended manager=%s error=%s", addr, error)
 
 
 async def _run_until_ended(session: Session, description: NodeDescription, previous: str) -> ShoalError | None:

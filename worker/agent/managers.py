@@ -1,10 +1,10 @@
 """The search for a dispatcher among the managers that this node knows. Time and chance come from the caller."""
 
 import random
-import re
 from collections.abc import Collection, Sequence
 
-from api.errors import Forbidden, ShoalError
+from api.errors import ShoalError
+from api.rpc.codes import NotLeader
 from api.rpc.errors import NoResponse
 from base.backoff import backoff_delay
 from worker.agent.limits import (
@@ -16,9 +16,6 @@ from worker.agent.limits import (
     SESSION_SETTLED_S,
     SILENT_S,
 )
-
-_LEADER = re.compile(r"leader\b[^\n]*?(\[[0-9a-fA-F:]+\]:\d{1,5}|[A-Za-z0-9][A-Za-z0-9.-]*:\d{1,5})")
-_HOLDER = re.compile(r"another host, at (\S+), runs as node ")
 
 
 class Search:
@@ -50,7 +47,7 @@ class Search:
         self._failures += 1
         if isinstance(error, NoResponse):
             self._silent[self._tried] = now
-        self._leader = self._to_follow(leader_hint(error.message), now) if error is not None else ""
+        self._leader = self._to_follow(error.leader_addr, now) if isinstance(error, NotLeader) else ""
 
     def _to_follow(self, named: str, now: float) -> str:
         """The leader's address, if the next try shall go there at once.
@@ -64,23 +61,6 @@ class Search:
     def pause_s(self) -> float:
         """The wait before the next try: none on the way to a named leader."""
         return 0.0 if self._leader else backoff_s(self._failures, self._rng)
-
-
-def leader_hint(message: str) -> str:
-    """The leader's `host:port` from a follower's refusal; empty without a name."""
-    match = _LEADER.search(message)
-    return match.group(1) if match else ""
-
-
-def is_removal_error(error: ShoalError) -> bool:
-    """Whether this node was removed from the swarm, by a manager's word. The node's tasks run elsewhere, or nowhere."""
-    return isinstance(error, Forbidden) and error.message.endswith(" was removed from the swarm")
-
-
-def identity_holder(error: ShoalError) -> str:
-    """The address of another host that has this node's session, from a dispatcher's refusal; empty for other errors."""
-    match = _HOLDER.match(error.message)
-    return match.group(1) if match else ""
 
 
 def choose(

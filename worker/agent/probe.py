@@ -8,10 +8,10 @@ import grpc
 
 from api.errors import NotFound, ShoalError, Unavailable
 from api.rpc.client import Exchange
+from api.rpc.codes import NotLeader
 from api.rpc.errors import NoResponse
 from api.rpc.swarm_methods import DISPATCHER_HEARTBEAT
 from api.types.dispatch import HeartbeatRequest
-from worker.agent.managers import leader_hint
 
 PROBE_S = 3.0
 
@@ -33,8 +33,10 @@ async def _probe_for_leader(addr: str, connect: Connect) -> str | None:
             await heartbeats.call(HeartbeatRequest(session_id=""), timeout=PROBE_S)
     except NotFound:
         pass
+    except NotLeader as error:
+        return error.leader_addr
     except Unavailable as error:
-        return None if isinstance(error, NoResponse) else leader_hint(error.message)
+        return None if isinstance(error, NoResponse) else ""
     except ShoalError, asyncio.InvalidStateError:
         return None
     finally:

@@ -407,7 +407,7 @@ class Controller:
     def _awaits_space(self, error: ShoalError) -> bool:
         """A restart is how a user frees a disk that the service has filled, so that disk must not fail the restart.
         This task can arrive before the order to stop its predecessor does."""
-        if diskerrors.NO_SPACE not in error.message:
+        if not diskerrors.is_caused_by_full_disk(error):
             return False
         now = self._clock.monotonic()
         if self._space_deadline is None or self._barrier.has_stopping_task(self.task.service_id):
@@ -476,7 +476,9 @@ async def _run_catching_errors(work: Awaitable[None]) -> ShoalError | None:
         return error
     except Exception as error:
         if diskerrors.is_disk_failure(error):
-            return Internal(diskerrors.describe(error))
+            failure = Internal(diskerrors.describe(error))
+            failure.__cause__ = error
+            return failure
         log.exception("unexpected error in the engine")
         return Internal("internal error; see the node's log")
     return None

@@ -28,6 +28,7 @@ _NO_MORE_REQUESTS = object()
 class Status(NamedTuple):
     code: grpc.StatusCode
     details: str = ""
+    metadata: tuple = ()
 
 
 class _Inbox:
@@ -108,7 +109,9 @@ class Call:
             return grpc.aio.EOF
         if message == Status(grpc.StatusCode.CANCELLED):
             raise asyncio.CancelledError  # as gRPC does for a call that its own side has cancelled
-        raise grpc.aio.AioRpcError(message.code, grpc.aio.Metadata(), grpc.aio.Metadata(), message.details)
+        raise grpc.aio.AioRpcError(
+            message.code, grpc.aio.Metadata(), grpc.aio.Metadata(*message.metadata), message.details
+        )
 
     def __await__(self):
         return self.read().__await__()
@@ -172,8 +175,8 @@ class _ServedCall:
     def peer(self):
         return f"ipv4:{self._end.peer.process.computer.address}:40000"
 
-    async def abort(self, code, details):
-        self._end.send(Status(code, details))
+    async def abort(self, code, details, trailing_metadata=()):
+        self._end.send(Status(code, details, trailing_metadata))
         raise grpc.aio.AbortError
 
     async def _requests(self):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from api import errors
 from api.errors import Forbidden, NotFound, Unavailable
 from api.rpc.client import Exchange
+from api.rpc.codes import NodeRemoved, NotLeader
 from api.rpc.swarm_methods import DISPATCHER_HEARTBEAT
 from api.types.dataplane import OverlayChange
 from api.types.dispatch import HeartbeatRequest, ManagerPeer, SessionMessage
@@ -228,7 +229,7 @@ async def test_an_unacknowledged_status_survives_a_restart(world: World) -> None
 async def test_a_follower_that_names_the_leader_is_followed(world: World) -> None:
     follower, asleep = Manager(), Dispatcher()
     follower.tls = world.manager.tls
-    asleep.refusal = Unavailable(f"this manager is not the leader; the leader is {world.manager.addr}")
+    asleep.refusal = NotLeader(world.manager.addr)
     async with follower.serving(asleep.handlers()) as addr, world.up([addr]) as agent:
         await world.dispatcher.until(lambda: world.dispatcher.heartbeats)
         assert agent.connected
@@ -248,10 +249,10 @@ async def test_a_node_that_was_removed_stops_its_tasks(world: World) -> None:
         for task_id in ("t1", "t2"):
             await world.dispatcher.task_is(task_id, S.RUNNING)
         world.dispatcher.refusal = errors.Forbidden("no certificate of this swarm")
-        world.dispatcher.end_session(errors.Forbidden("not now"))
+        world.dispatcher.end_session(errors.Forbidden("node node1 was removed from the swarm"))  # only a text
         await asyncio.sleep(0.1)
         assert len(world.engine.boxes) == 2, "a refusal is not a removal"
-        world.dispatcher.refusal = errors.Forbidden("node node1 was removed from the swarm")
+        world.dispatcher.refusal = NodeRemoved("node1")
         async with asyncio.timeout(DEADLINE_S):
             while agent.statuses() or world.engine.boxes:
                 await asyncio.sleep(0.01)

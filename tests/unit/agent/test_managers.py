@@ -5,6 +5,7 @@ import random
 import pytest
 
 from api.errors import Unavailable
+from api.rpc.codes import NotLeader
 from api.rpc.errors import NoResponse
 from worker.agent.limits import (
     BACKOFF_FIRST_S,
@@ -15,21 +16,7 @@ from worker.agent.limits import (
     SESSION_SETTLED_S,
     SILENT_S,
 )
-from worker.agent.managers import Search, backoff_s, choose, leader_hint
-
-
-@pytest.mark.parametrize(
-    ("message", "addr"),
-    [
-        ("this manager is not the leader; the leader is 10.0.0.2:2377", "10.0.0.2:2377"),
-        ("not the leader: leader at [fd00::1]:2377", "[fd00::1]:2377"),
-        ("The swarm does not have a leader. It's possible that too few managers are online.", ""),
-        ("the node can't be reached: 10.0.0.2:2377", ""),
-        ("", ""),
-    ],
-)
-def test_a_refusal_may_name_the_leader(message: str, addr: str) -> None:
-    assert leader_hint(message) == addr
+from worker.agent.managers import Search, backoff_s, choose
 
 
 def test_the_manager_that_failed_is_not_tried_first() -> None:
@@ -52,17 +39,13 @@ def test_the_reconnect_delay_grows_up_to_its_limit() -> None:
 # --- one try after the other --------------------------------------------------------------------------------------
 
 
-def follower(leader: str) -> Unavailable:
-    return Unavailable(f"this manager is not the leader; the leader is {leader}")
-
-
 def test_a_named_leader_is_tried_at_once_and_names_are_not_followed_in_a_circle() -> None:
     search = Search(["a:1"], random.Random(1))
     assert search.next([], 0.0) == "a:1"
-    search.record_attempt(follower("b:1"), 0.1, had_session=False)
+    search.record_attempt(NotLeader("b:1"), 0.1, had_session=False)
     assert search.pause_s() == 0
     assert search.next(["c:1"], 0.1) == "b:1"
-    search.record_attempt(follower("a:1"), 0.2, had_session=False)
+    search.record_attempt(NotLeader("a:1"), 0.2, had_session=False)
     assert search.pause_s() > 0
     assert search.next(["c:1"], 0.2) == "c:1"
 
@@ -73,7 +56,7 @@ def test_a_leader_that_was_silent_just_now_is_not_followed() -> None:
     search.record_attempt(NoResponse("nothing"), 1.0, had_session=False)
     for now, then in ((1.0 + LEADER_GONE_S / 2, "b:1"), (1.0 + LEADER_GONE_S * 2, "a:1")):
         assert search.next(["b:1"], now) == "b:1"
-        search.record_attempt(follower("a:1"), now, had_session=False)
+        search.record_attempt(NotLeader("a:1"), now, had_session=False)
         assert search.next(["b:1"], now) == then
 
 

@@ -65,3 +65,12 @@ def test_errors_show_no_python_errno_text(chained: bool) -> None:
         except OSError as error:
             raise Internal(f"failed to start container: {error}") from (error if chained else None)
     assert raised.value.message == "failed to start container: /mnt/nas: Transport endpoint is not connected"
+
+
+def test_a_full_disk_is_known_by_the_cause_and_not_by_the_message() -> None:
+    error = Internal("failed to create the container")
+    error.__cause__ = full()
+    assert diskerrors.is_caused_by_full_disk(error)
+    error.__cause__ = OSError(errno.EIO, "Input/output error")
+    assert not diskerrors.is_caused_by_full_disk(error)
+    assert not diskerrors.is_caused_by_full_disk(Internal("another node has no space left on /var/lib/shoal"))

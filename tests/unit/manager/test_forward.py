@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from api.errors import Unavailable
+from api.rpc.codes import HandingOver, NotLeader
 from manager import operations as ops
 from manager.forward import FORWARD_TIMEOUT_S, LEADER_WAIT_S, NO_LEADER, LeaderLink
-from raft.errors import HandingOver, LeadershipLost, NotLeader
+from raft.errors import LeadershipLost
 
 pytestmark = pytest.mark.virtual_time
 
@@ -53,7 +54,7 @@ def link(*outcomes: Any) -> tuple[LeaderLink, list[Any]]:
 
 
 async def test_an_unexecuted_request_is_retried_at_the_next_leader() -> None:
-    way, left = link(HandingOver(), NotLeader(), Unavailable(HandingOver().message), "done")
+    way, left = link(HandingOver(), NotLeader(), "done")
     assert await way.execute(ops.RotateRoot()) == "done"
     assert left == []
 

@@ -9,9 +9,10 @@ from typing import Any
 import msgspec
 
 from api.rpc.client import CHANNEL_OPTIONS
+from api.rpc.codes import NotLeader
 from api.rpc.server import chain_only, make_service_handler, new_server
 from raft.core.limits import Limits
-from raft.errors import LeadershipLost, NotLeader
+from raft.errors import LeadershipLost
 from raft.interfaces import Applied
 from raft.node import RaftConfig, RaftNode
 from raft.storage.sqlite import SqliteStorage

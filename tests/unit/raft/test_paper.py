@@ -3,6 +3,7 @@
 import pytest
 
 from api.errors import Conflict, InvalidArgument, NotFound, Unavailable
+from api.rpc.codes import NotLeader
 from raft.core import quorum
 from raft.core.limits import Limits
 from raft.core.membership import AddLearner, Membership, Promote, Remove, UpdateAddr, apply_change
@@ -22,7 +23,6 @@ from raft.core.messages import (
     Vote,
     VoteReply,
 )
-from raft.errors import NotLeader
 from tests.transcripts.net import Net
 
 

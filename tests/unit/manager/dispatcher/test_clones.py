@@ -7,7 +7,6 @@ from api.errors import Conflict
 from api.types.objects import Node, NodeState, NodeStatus
 from manager.dispatcher.clones import FORGET_S, Clones
 from manager.dispatcher.sessions import Sessions
-from worker.agent.managers import identity_holder
 
 FIRST, SECOND = "10.0.0.1", "10.0.0.2"
 NODE = Node(id="n", status=NodeStatus(state=NodeState.READY, addr=FIRST))
@@ -17,7 +16,7 @@ def test_a_second_host_is_refused_and_learns_where_the_first_is() -> None:
     session = Sessions().open("n", FIRST)
     with pytest.raises(Conflict) as refusal:
         Clones().admit(NODE, session, SECOND, "", 0)
-    assert (identity_holder(refusal.value), session.clone_addr) == (FIRST, SECOND)
+    assert (refusal.value.holder, session.clone_addr) == (FIRST, SECOND)
 
 
 def test_a_restart_and_a_changed_route_are_no_clones() -> None:
