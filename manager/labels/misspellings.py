@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Final
 
 from api.types.swarm import ServiceSpec
+from base.spelling import count_edits
 from manager.labels.definitions import FOLLOW
 from manager.labels.names import FAMILIES, NAMES, NAMESPACE, SET_BY_SHOAL, is_service_label
 
@@ -33,7 +34,7 @@ def _is_known(name: str) -> bool:
 
 def _begins_like_ours(name: str) -> bool:
     lengths = range(len(_WORD) - 1, len(_WORD) + 2)
-    return any(_is_within(name[:length].lower(), _WORD, 1) for length in lengths)
+    return any(count_edits(name[:length].lower(), _WORD, 1) <= 1 for length in lengths)
 
 
 def _intended_name(name: str) -> str:
@@ -44,29 +45,14 @@ def _intended_name(name: str) -> str:
         *words, rest = name.split(".", family.count("."))
         if rest and len(words) == family.count("."):
             comparisons.append((name.removesuffix(rest), family, rest))
-    for edits in (0, 1, 2):
-        for actual, known, rest in comparisons:
-            if (edits < 2 or len(known) > SHORT_NAME) and _is_within(
-                _normalize_name(actual), _normalize_name(known), edits
-            ):
-                return known + rest
-    return ""
+    near = []
+    for actual, known, rest in comparisons:
+        limit = 2 if len(known) > SHORT_NAME else 1
+        edits = count_edits(_normalize_name(actual), _normalize_name(known), limit)
+        if edits <= limit:
+            near.append((edits, known + rest))
+    return min(near, key=lambda pair: pair[0], default=(0, ""))[1]
 
 
 def _normalize_name(name: str) -> str:
     return _SEPARATORS.sub(".", name.lower())
-
-
-def _is_within(one: str, other: str, edits: int) -> bool:
-    """An edit inserts, deletes or replaces a character, or swaps two neighbors."""
-    if one == other:
-        return True
-    if not edits or abs(len(one) - len(other)) > edits:
-        return False
-    while one[:1] == other[:1]:
-        one = one[1:]
-        other = other[1:]
-    rests = [(one[1:], other), (one, other[1:]), (one[1:], other[1:])]
-    if one[:2] == other[:2][::-1]:
-        rests.append((one[2:], other[2:]))
-    return any(_is_within(*pair, edits - 1) for pair in rests)

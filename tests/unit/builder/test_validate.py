@@ -2,11 +2,11 @@
 
 import pytest
 
+from base.spelling import find_nearest
 from worker.engine.builder.dockerfile.arguments import BuildArguments
 from worker.engine.builder.dockerfile.evaluate import State
 from worker.engine.builder.dockerfile.parser import BadLine, parse
 from worker.engine.builder.dockerfile.stages import plan
-from worker.engine.builder.dockerfile.typos import find_nearest
 from worker.engine.builder.dockerfile.validate import validate_stage
 
 

@@ -7,11 +7,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 import msgspec
 
 from api.errors import InvalidArgument
+from base.spelling import find_nearest
 from worker.engine.builder.dockerfile.arguments import BuildArguments
 from worker.engine.builder.dockerfile.budget import Budget
 from worker.engine.builder.dockerfile.parser import Dockerfile, Instruction
 from worker.engine.builder.dockerfile.stages import Plan, Stage
-from worker.engine.builder.dockerfile.typos import find_nearest
 from worker.engine.builder.dockerfile.words import words_of
 from worker.engine.images import reference as references
 

@@ -11,10 +11,10 @@ from functools import cached_property
 import msgspec
 
 from api.errors import InvalidArgument
+from base.spelling import find_nearest
 from worker.engine.builder.dockerfile.budget import INSTRUCTIONS_MAX, WORDS_MAX, Budget, check_count
 from worker.engine.builder.dockerfile.flags import BadFlag, Flags
 from worker.engine.builder.dockerfile.heredocs import Heredoc, has_blank, join_marks, parse_opening, read_content
-from worker.engine.builder.dockerfile.typos import find_nearest
 from worker.engine.builder.dockerfile.words import word_spans, words_of
 
 _DIRECTIVE = re.compile(r"^#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(\S.*)$")
