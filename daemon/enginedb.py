@@ -18,7 +18,7 @@ def engine_records(data_root: Path, exec_root: Path) -> Records:
     own = hashlib.sha256(os.fsencode(data_root)).hexdigest()[:12]
     table_files = {
         CONTAINERS: TableFiles(data_root / "containers", inside=ABOUT),
-        SANDBOXES: TableFiles(exec_root / "sandboxes" / own, fleeting=True),
+        SANDBOXES: TableFiles(exec_root / "sandboxes" / own, transient=True),
         HOLDS: None,  # each container's record names its image
     }
     filled = [data_root / name for name in ("containers", "layers", "volumes")]

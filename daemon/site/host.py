@@ -87,7 +87,7 @@ class Host:
                     ingestion.pin(digest)
                     await to_its_end(store.disk.run(self._store_blob, blobs, digest))
                     await ingestion.add_layer(digest, diff_id)
-            registered = await ingestion.register(build.config, free, brought=True, for_tasks=not free)
+            registered = await ingestion.register(build.config, free, received=True, for_tasks=not free)
         if registered != image:
             raise Internal(f"the backup has the image {registered} in place of {image}")
 

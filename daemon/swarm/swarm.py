@@ -39,7 +39,7 @@ class Swarm:
         emit: Emit,
         services: Sequence[MemberService] = (),
     ) -> None:
-        """As `daemon.membership.Membership`."""
+        """As `daemon.swarm.membership.Membership`."""
         self._parts = (config, engine, remove_tasks, description, clock, emit, services)
         self._directory = config.data_root / "swarm"
         self._membership: Membership | None = None
@@ -85,7 +85,7 @@ class Swarm:
         if self._member is not None:
             self._member.agent.reconnect()
 
-    # --- for containers on the swarm's networks: satisfies `worker.engine.networks.guests.Managers` ---------------
+    # --- for containers on the swarm's networks: satisfies `worker.engine.networks.overlay.attachments.Managers` ---
 
     @property
     def in_swarm(self) -> bool:

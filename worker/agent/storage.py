@@ -53,21 +53,21 @@ class AgentStorage:
         return stored["all"].peers if "all" in stored else []
 
     async def save_managers(self, peers: list[ManagerPeer]) -> None:
-        await self._records.write(Put(_MANAGERS, "all", _Managers(peers=peers)), happened=True)
+        await self._records.write(Put(_MANAGERS, "all", _Managers(peers=peers)), deferrable=True)
 
     async def restart_exceptions(self) -> list[str] | None:
         """The last `HeartbeatResponse.restarts_except`."""
         return (await self._records.all(_RESTARTS, _Restarts)).get("all", _Restarts()).excepted
 
     async def save_restart_exceptions(self, excepted: list[str] | None) -> None:
-        await self._records.write(Put(_RESTARTS, "all", _Restarts(excepted=excepted)), happened=True)
+        await self._records.write(Put(_RESTARTS, "all", _Restarts(excepted=excepted)), deferrable=True)
 
     async def save(self, tasks: Iterable[AssignedTask]) -> None:
         """All tasks in a single transaction, durable on return. A full disk gets them later: tasks are still carried
         out, and a task without disk space for its container fails with that reason."""
         changes = [Put(_TASKS, item.task.id, item) for item in tasks]
         if changes:
-            await self._records.write(*changes, happened=True)
+            await self._records.write(*changes, deferrable=True)
 
     async def remove(self, task_id: str) -> None:
         await self._records.write(Delete(_TASKS, task_id))

@@ -112,7 +112,7 @@ class TaskImageSource:
             with _disk_errors():
                 async with self._store.ingest() as ingestion:
                     description = await (await self._locate_on_peers(download)).run(ingestion, SEARCH_S)
-                    await ingestion.register(description.config, brought=True, for_tasks=True)
+                    await ingestion.register(description.config, received=True, for_tasks=True)
 
     async def _locate_on_peers(self, download: Download, limit_s: float | None = None) -> PeerFetch:
         link = self.link
@@ -209,7 +209,7 @@ class TaskImageSource:
                 image = await ingestion.register(
                     description.config,
                     dict.fromkeys([name, name.with_digest(description.digest)]),
-                    brought=True,
+                    received=True,
                     documents=[await ingestion.put(raw) for raw in documents] if len(documents) > 1 else (),
                     for_tasks=True,
                 )

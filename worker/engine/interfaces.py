@@ -274,9 +274,9 @@ class Images(Protocol):
         """Whether the image was built here, directly or not, on an image of `among`."""
         ...
 
-    async def hold(self, image_id: str, holder: str, *, fleeting: bool = False) -> None:
+    async def hold(self, image_id: str, holder: str, *, transient: bool = False) -> None:
         """`holder` (a container id) uses the image, and the image can't be removed. Durable, unless the holder is
-        `fleeting`."""
+        `transient`."""
         ...
 
     async def release(self, image_id: str, holder: str) -> None: ...

@@ -80,7 +80,7 @@ _PHASES = {
 
 
 class ContainerApi(ContainerLogs, assets.StaticFilesApi, Protocol):
-    """`worker.engine.containers.Containers`, as seen by tasks."""
+    """`worker.engine.containers.engine.Containers`, as seen by tasks."""
 
     async def create(
         self, name: str | None, body: CreateBody, options: CreateOptions | None = None
@@ -114,7 +114,7 @@ class ContainerApi(ContainerLogs, assets.StaticFilesApi, Protocol):
 
 
 class NetworkApi(Protocol):
-    """`worker.engine.networks.NetworkController`, as seen by tasks."""
+    """`worker.engine.networks.controller.NetworkController`, as seen by tasks."""
 
     async def apply(self, change: OverlayChange) -> bool: ...
 

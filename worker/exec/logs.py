@@ -15,7 +15,7 @@ PIECE_BYTES, LONG_BYTES = 32 * 1024, 256 * 1024
 
 
 class ContainerLogs(Protocol):
-    """`worker.engine.containers.Containers`, as seen by tasks' logs."""
+    """`worker.engine.containers.engine.Containers`, as seen by tasks' logs."""
 
     def log_lines(self, ref: str, options: LogOptions, over: asyncio.Event) -> AsyncGenerator[Sequence[LogLine]]: ...
 

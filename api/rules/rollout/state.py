@@ -115,9 +115,9 @@ class ServiceState(msgspec.Struct, kw_only=True):
     most_running: int = 0
     seen_crashes: frozenset[str] = frozenset()
     crashes: Mapping[object, TaskView] = {}
-    """By slot, those that nothing excuses."""
+    """By slot, the failed tasks that count against the new version."""
     needs_watch: bool = False
-    """As a worker."""
+    """Its tasks must keep running for as long as those of a background worker, unless it turns out to listen."""
     watched_since: float | None = None
     is_held: bool = False
     """Its new version listens, and has got no traffic, because it fails the readiness probe. The old one serves."""

@@ -200,7 +200,7 @@ class FakeImages:
     def stands_on(self, image_id: str, among: Collection[str]) -> bool:
         return False
 
-    async def hold(self, image_id: str, holder: str, *, fleeting: bool = False) -> None:
+    async def hold(self, image_id: str, holder: str, *, transient: bool = False) -> None:
         self.holds.add((image_id, holder))
 
     async def release(self, image_id: str, holder: str) -> None:

@@ -43,8 +43,8 @@ async def test_pending_changes_are_written_when_the_disk_has_room_again(tmp_path
     await records.open()
     await records.write(Put("things", "gone", Thing("x")), Put("things", "changed", Thing("x")))
     await limit_pages(records, 1)
-    await records.write(Put("things", "changed", Thing("y" * 100_000)), happened=True)
-    await records.write(Delete("things", "gone"), Put("things", "more", Thing("y" * 100_000)), happened=True)
+    await records.write(Put("things", "changed", Thing("y" * 100_000)), deferrable=True)
+    await records.write(Delete("things", "gone"), Put("things", "more", Thing("y" * 100_000)), deferrable=True)
     with pytest.raises(Internal, match="no space left on"):
         await records.write(Put("things", "wish", Thing("z" * 100_000)))
     assert set(await records.all("things", Thing)) == {"changed", "more"}
@@ -67,7 +67,7 @@ async def test_pending_changes_are_written_when_the_disk_has_room_again(tmp_path
 async def test_changes_left_by_a_killed_daemon_are_taken_up_unless_the_database_has_later_ones(tmp_path: Path) -> None:
     path = tmp_path / "late"
     left = Spool(path)
-    left.add_changes([("things", "one", b"1"), ("things", "two", None)], sequence=7, fleeting=False)
+    left.add_changes([("things", "one", b"1"), ("things", "two", None)], sequence=7, transient=False)
     for sequence, found in ((7, 2), (8, 0)):
         next_one = Spool(path)
         next_one.load(sequence)
@@ -80,9 +80,9 @@ async def test_deferred_writes_survive_a_killed_daemon(tmp_path: Path) -> None:
     """A copy of the files is what a daemon finds that was killed."""
     records = Records(tmp_path / "engine.db")
     await records.open()
-    await records.write(Put("things", "one", Thing("x")), fleeting=True)
+    await records.write(Put("things", "one", Thing("x")), transient=True)
     await records.write(Put("things", "two", Thing("y")))
-    await records.write(Delete("things", "two"), fleeting=True)
+    await records.write(Delete("things", "two"), transient=True)
     shutil.copytree(tmp_path, tmp_path / "killed")
     await records.close()
     later = Records(tmp_path / "killed/engine.db")

@@ -29,7 +29,7 @@ async def test_commits_are_synced_again_after_an_unsynced_write(tmp_path):
     records, change = Records(tmp_path / "engine.db"), Put(TABLE, "data", VolumeRecord(name="data"))
     await records.open()
     try:
-        await records.write(change, fleeting=True)
+        await records.write(change, transient=True)
         await records.write(change)
         require_synced_commits(records._writer.db)
     finally:

@@ -99,7 +99,7 @@ async def test_the_image_of_a_registry_is_not_taken(manager, deployed):
     assert (build_of(after), warnings) == (V1.id, [])
     async with manager.member.store.ingest() as ingestion:  # a pull moves the name
         await ingestion.add_layer(await ingestion.put(V2.layers[0]))
-        await ingestion.register(V2.config, [NAME, NAME.with_digest(V3.id)], brought=True)
+        await ingestion.register(V2.config, [NAME, NAME.with_digest(V3.id)], received=True)
     assert await manager.build_after_force(deployed) == V1.id
 
 

@@ -353,7 +353,7 @@ class TestStepsOfBuilds:
             case "tag":
                 await store.tag(image, "app", "1")
             case "hold":
-                await store.hold(other, CONTAINER, fleeting=True)
+                await store.hold(other, CONTAINER, transient=True)
                 await store.hold(image, CONTAINER)
             case "child":
                 child = await put(store, TestImage([*two_layers().layers, files({"c": b""})]), "child")

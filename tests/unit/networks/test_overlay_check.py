@@ -112,7 +112,7 @@ async def test_a_change_reaches_the_kernel_although_its_session_ends(
     saving, go_on, forwarding = asyncio.Event(), asyncio.Event(), dict[str, str]()
 
     class SlowRecords(_Records):
-        async def write(self, *changes: Put | Delete, happened: bool = False, fleeting: bool = False) -> None:
+        async def write(self, *changes: Put | Delete, deferrable: bool = False, transient: bool = False) -> None:
             saving.set()
             await go_on.wait()
 
@@ -178,7 +178,7 @@ class _Records(Records):
 
     def __init__(self) -> None: ...
 
-    async def write(self, *changes: Put | Delete, happened: bool = False, fleeting: bool = False) -> None: ...
+    async def write(self, *changes: Put | Delete, deferrable: bool = False, transient: bool = False) -> None: ...
 
 
 def _network(network_id: str) -> Overlay:

@@ -42,7 +42,7 @@ class WriteRequest(Message):
 
 
 class Contents:
-    """Satisfies `worker.engine.remotecache.manifest.ContentStore`."""
+    """Satisfies `worker.engine.registry.interfaces.ContentStore`."""
 
     def __init__(self, session: Session, directory: str, *, kind: str = "local") -> None:
         """`directory`: as the client names it. `kind`: `oci` for images, "" for those that a build gives back."""

@@ -115,7 +115,7 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
         return (self.config.labels or {}).get(TASK_NAME_LABEL) == self.name
 
     @property
-    def fleeting(self) -> bool:
+    def transient(self) -> bool:
         """A step of a build: the next start of the daemon removes the container in any case."""
         return (self.config.labels or {}).get(BUILD_LABEL) == "temporary"
 
@@ -127,7 +127,7 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
     @property
     def traceless(self) -> bool:
         """Fleeting, and without a record: the next start would miss only volumes."""
-        return self.fleeting and all(mount.type != "volume" for mount in self.mounts)
+        return self.transient and all(mount.type != "volume" for mount in self.mounts)
 
 
 def placeholder_record(container_id: str, damaged: Damaged, taken: Collection[str]) -> ContainerRecord:

@@ -245,9 +245,9 @@ class ContainerStore:
         container: Container,
         decide: Callable[[ContainerRecord], Mapping[str, Any] | None],
         *,
-        fleeting: bool = False,
+        transient: bool = False,
     ) -> bool:
-        """Change the fields returned by `decide`, which sees the latest record. `fleeting`: the next change of the
+        """Change the fields returned by `decide`, which sees the latest record. `transient`: the next change of the
         container takes this one to the disk, and nothing is answered before.
 
         Returns:
@@ -262,7 +262,7 @@ class ContainerStore:
             if container.damaged and after.status is not Status.REMOVING:
                 raise Conflict(f"{before.error}: container {before.id} can only be removed")
             assert may_follow(before.status, after.status), f"{before.id}: from {before.status} to {after.status}"
-            await self._write(after, Put(TABLE, after.id, after), happened=True, fleeting=fleeting)
+            await self._write(after, Put(TABLE, after.id, after), deferrable=True, transient=transient)
             container.damaged = False
             container.record = after
             if after.name != before.name:
@@ -271,10 +271,10 @@ class ContainerStore:
             return True
 
     async def _write(
-        self, record: ContainerRecord, change: Put | Delete, *, happened: bool = False, fleeting: bool = False
+        self, record: ContainerRecord, change: Put | Delete, *, deferrable: bool = False, transient: bool = False
     ) -> None:
         if not record.traceless:
-            await self._records.write(change, fleeting=fleeting or record.fleeting, happened=happened)
+            await self._records.write(change, transient=transient or record.transient, deferrable=deferrable)
 
     async def forget(self, container: Container) -> None:
         """Remove the container from the table and the indexes."""

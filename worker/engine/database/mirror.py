@@ -34,7 +34,7 @@ class TableFiles(msgspec.Struct, frozen=True):
     inside: str = ""
     """Name of the file in the directory `<root>/<key>/`, which other packages make and remove. Empty: the files are
     `<root>/<key>.json`."""
-    fleeting: bool = False
+    transient: bool = False
     """The directory is empty after a restart of the machine, and so are the records."""
 
 
@@ -171,7 +171,7 @@ class Mirror:
     def is_persistent(self, table: str) -> bool:
         """Whether the table's records have files, and mean something after a restart of the machine."""
         table_files = self.files_of(table)
-        return table_files is not None and not table_files.fleeting
+        return table_files is not None and not table_files.transient
 
     def mark(self) -> MirrorPosition | None:
         """The state of the files when the last of them was written; None if the state is unknown."""

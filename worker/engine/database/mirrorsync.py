@@ -36,11 +36,11 @@ class MirrorSync:
         self._failing = False
         self._mark_fails = False
 
-    def queue_changes(self, changes: Iterable[Change], *, fleeting: bool) -> None:
+    def queue_changes(self, changes: Iterable[Change], *, transient: bool) -> None:
         """The database has these changes; `flush` writes their files."""
         for table, key, value in changes:
             table_files = self._copies.files_of(table)
-            if table_files is not None and (table_files.fleeting or not fleeting):
+            if table_files is not None and (table_files.transient or not transient):
                 self._due[table, key] = value
 
     def flush(self, sequence: int) -> None:

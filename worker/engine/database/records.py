@@ -100,12 +100,12 @@ class Records:
         if not self.whole:
             await self._pool.run(self._writer.accept_record_loss)
 
-    async def write(self, *changes: Put | Delete, fleeting: bool = False, happened: bool = False) -> None:
+    async def write(self, *changes: Put | Delete, transient: bool = False, deferrable: bool = False) -> None:
         """Make all changes in a single transaction; on return they are on disk.
 
-        `fleeting`: the changes mean nothing after a restart of the machine, so the disk gets them later, at the latest
-        with the next other write. `happened`: the changes record what has happened already, and a failure to write
-        would change nothing about that. Removals and fleeting changes always do. A full or failing disk gets such
+        `transient`: the changes mean nothing after a restart of the machine, so the disk gets them later, at the latest
+        with the next other write. `deferrable`: the changes record what has happened already, and a failure to write
+        would change nothing about that. Removals and transient changes always do. A full or failing disk gets such
         changes as soon as it takes them.
 
         Raises Internal with the reason of the disk or the file, or for a value that could not be read again. Nothing is
@@ -115,9 +115,9 @@ class Records:
             (change.table, change.key, _encode_and_verify(change) if isinstance(change, Put) else None)
             for change in changes
         ]
-        late = happened or fleeting or all(isinstance(change, Delete) for change in changes)
+        late = deferrable or transient or all(isinstance(change, Delete) for change in changes)
         try:
-            written = await self._pool.run(self._writer.write, encoded, fleeting=fleeting, late=late)
+            written = await self._pool.run(self._writer.write, encoded, transient=transient, late=late)
         finally:
             if not self._flushing:
                 self._flushing = True

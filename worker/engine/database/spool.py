@@ -19,7 +19,7 @@ class Waiting(NamedTuple):
     """A change, and whether the change means nothing after a restart of the machine."""
 
     change: Change
-    fleeting: bool
+    transient: bool
 
 
 class _File(msgspec.Struct, frozen=True):
@@ -53,9 +53,9 @@ class Spool:
         if file.sequence == sequence:
             self._add_waiting(file.waiting)
 
-    def add_changes(self, changes: Iterable[Change], sequence: int, *, fleeting: bool) -> None:
+    def add_changes(self, changes: Iterable[Change], sequence: int, *, transient: bool) -> None:
         """Add changes; a later change of the same record replaces an earlier change."""
-        self._add_waiting(Waiting(change, fleeting) for change in changes)
+        self._add_waiting(Waiting(change, transient) for change in changes)
         if self._path is None:
             return
         new = self._path.with_suffix(".new")

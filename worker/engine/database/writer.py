@@ -51,10 +51,10 @@ class Writer:
         try:
             self._db, self.recovery = open_or_rebuild(self._path, self._copies, self._traces)
         except (sqlite3.Error, OSError) as error:
-            words = diskerrors.describe(error) if diskerrors.is_disk_failure(error) else f"{self._path}: {error}"
+            message = diskerrors.describe(error) if diskerrors.is_disk_failure(error) else f"{self._path}: {error}"
             if not diskerrors.is_disk_failure(error) or self._spare is None or not self._path.exists():
-                raise Internal(words) from error
-            log.error("records are read, and written later path=%s reason=%s", self._path, words)
+                raise Internal(message) from error
+            log.error("records are read, and written later path=%s reason=%s", self._path, message)
             self._db, self._aside = self._open_memory_copy(self._spare), True
             self.recovery = last_recovery(self._copies)
         self._sequence = database.read_sequence(self._db)
@@ -79,7 +79,7 @@ class Writer:
             except OSError as error:
                 raise Internal(f"{self._path}: {error}") from error
 
-    def write(self, changes: Sequence[database.Change], *, fleeting: bool, late: bool) -> bool:
+    def write(self, changes: Sequence[database.Change], *, transient: bool, late: bool) -> bool:
         """Make all changes in a single transaction, together with all late changes.
 
         Returns:
@@ -92,20 +92,20 @@ class Writer:
         waiting = self._late.all()
         try:
             faultpoint.fail_record()
-            synced = not fleeting or not all(entry.fleeting for entry in waiting)
+            synced = not transient or not all(entry.transient for entry in waiting)
             self._commit([*(entry.change for entry in waiting), *changes], synced=synced)
         except sqlite3.Error as error:
             if not late or not diskerrors.is_disk_failure(error):
-                words = diskerrors.describe(error) if diskerrors.is_disk_failure(error) else f"{self._path}: {error}"
-                raise Internal(words) from error
+                message = diskerrors.describe(error) if diskerrors.is_disk_failure(error) else f"{self._path}: {error}"
+                raise Internal(message) from error
             if not waiting and not self._aside:
                 log.error("records are written later, for the disk refuses them reason=%s", diskerrors.describe(error))
-            self._late.add_changes(changes, self._sequence, fleeting=fleeting)
+            self._late.add_changes(changes, self._sequence, transient=transient)
             return False
         faultpoint.reach_records(tables, "after")
         for entry in waiting:
-            self._filing.queue_changes([entry.change], fleeting=entry.fleeting)
-        self._filing.queue_changes(changes, fleeting=fleeting)
+            self._filing.queue_changes([entry.change], transient=entry.transient)
+        self._filing.queue_changes(changes, transient=transient)
         if waiting:
             self._late.mark_written()
             log.info("all records are written again path=%s", self._path)
@@ -113,7 +113,7 @@ class Writer:
 
     def catch_up(self) -> bool:
         """Try to write all late changes. Returns whether none is left."""
-        return not self._late or self.write([], fleeting=True, late=True)
+        return not self._late or self.write([], transient=True, late=True)
 
     def _commit(self, changes: Sequence[database.Change], *, synced: bool) -> None:
         """Write the changes. A damaged file is rebuilt first."""

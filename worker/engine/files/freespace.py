@@ -19,7 +19,7 @@ _ENTRY = 4096
 
 
 class WouldFill(OSError):
-    """`base.diskerrors.told` has the words for it."""
+    """`base.diskerrors.describe` writes its message."""
 
     def __init__(self, needed: int) -> None:
         super().__init__(errno.ENOSPC, os.strerror(errno.ENOSPC))

@@ -103,4 +103,4 @@ async def add_busybox(store: ImageStore, binary: Path, name: str, labels: Mappin
         added = await ingestion.add_layer(await ingestion.put(layer))
         config = {"Cmd": ["sh"], "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}
         raw = minimal_config(config | ({"Labels": labels} if labels else {}), [added.diff_id], _CREATED, BUILT_IN, HOST)
-        return await ingestion.register(raw, [references.parse(name).tagged()], brought=True)
+        return await ingestion.register(raw, [references.parse(name).tagged()], received=True)

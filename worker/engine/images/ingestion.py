@@ -6,7 +6,7 @@ Invariant: an ingestion pins each layer and blob before looking for it or writin
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from api.errors import InvalidArgument
 from base.offload import Pool
@@ -17,6 +17,19 @@ from worker.engine.images.reference import Reference
 
 Progress = Callable[[int], None]
 """Called with how many compressed bytes were read so far."""
+
+
+class Origin(NamedTuple):
+    """How an image comes into the store. `Ingestion.register` describes the fields."""
+
+    parent: str
+    built: bool
+    classic: bool
+    later: bool
+    received: bool
+    platform: str
+    documents: Sequence[str]
+    for_tasks: bool
 
 
 class LayerUnpacker(Protocol):
@@ -50,15 +63,7 @@ class LayerStore(Protocol):
         raw: bytes,
         config: ImageConfig,
         references: Iterable[Reference],
-        parent: str,
-        *,
-        built: bool,
-        classic: bool,
-        later: bool,
-        brought: bool,
-        platform: str,
-        documents: Sequence[str],
-        for_tasks: bool,
+        origin: Origin,
     ) -> str: ...
 
 
@@ -126,7 +131,7 @@ class Ingestion:
         built: bool = False,
         classic: bool = False,
         later: bool = False,
-        brought: bool = False,
+        received: bool = False,
         platform: str = "",
         documents: Sequence[str] = (),
         for_tasks: bool = False,
@@ -139,7 +144,7 @@ class Ingestion:
             built: see `ImageRecord`. Such an image is written down later.
             classic: see `ImageRecord`.
             later: the image is written down later: a build takes it from a cache.
-            brought: the image came with its names; nobody has tagged the image here.
+            received: the image came with its names; nobody has tagged the image here.
             platform: the names are those of an index, which has the image for this platform.
             documents: blobs that go along with the names; see `ReferenceRecord`.
             for_tasks: see `ImageRecord`. An image that a user has asked for before stays the user's.
@@ -149,17 +154,14 @@ class Ingestion:
         config = parse_config(raw)
         if named and config.rootfs.diff_ids != [layer.diff_id for layer in self.layers]:
             raise InvalidArgument("image configuration and layers do not match")
-        return await self._store.register(
-            self,
-            raw,
-            config,
-            references,
-            parent,
+        origin = Origin(
+            parent=parent,
             built=built,
             classic=classic,
             later=built or later,
-            brought=brought,
+            received=received,
             platform=platform,
             documents=documents,
             for_tasks=for_tasks,
         )
+        return await self._store.register(self, raw, config, references, origin)

@@ -141,7 +141,7 @@ class Loader:
                 if isinstance(layer, OmittedLayer):
                     raise missing_member_error(layer.name)
                 await self._add_layer(ingestion, layer, diff_id, early, progress)
-            loaded = await ingestion.register(image.config, names, brought=True, documents=image.documents)
+            loaded = await ingestion.register(image.config, names, received=True, documents=image.documents)
             pins.pin(loaded)
         return loaded
 

@@ -31,7 +31,7 @@ from worker.engine.files.tree import remove_tree
 from worker.engine.images import reference as references
 from worker.engine.images.attestationstore import StatementStore
 from worker.engine.images.blobs import BlobStore
-from worker.engine.images.ingestion import Ingestion
+from worker.engine.images.ingestion import Ingestion, Origin
 from worker.engine.images.layers import LayerStore
 from worker.engine.images.model import (
     HOLDS,
@@ -146,21 +146,21 @@ class ImageStore:
         """See `interfaces.Images.stands_on`."""
         return image_id in self.index.images and bool(self.index.nearest_ancestor(image_id, among))
 
-    async def hold(self, image_id: str, holder: str, *, fleeting: bool = False) -> None:
+    async def hold(self, image_id: str, holder: str, *, transient: bool = False) -> None:
         async with self._change:
             if image_id not in self.index.images:
                 raise no_such_image_error(image_id)
-            if not fleeting:
+            if not transient:
                 await self._writeback.flush_records([image_id])
             record = HoldRecord(image=image_id, holder=holder)
             # The container's own record follows, and takes this record to the disk.
-            await self._records.write(Put(HOLDS, record.key, record), fleeting=True)
+            await self._records.write(Put(HOLDS, record.key, record), transient=True)
             self.index.holds.setdefault(image_id, set()).add(holder)
 
     async def release(self, image_id: str, holder: str) -> None:
         async with self._change:
             # A power failure may bring the record back; `reconcile` finds it.
-            await self._records.write(Delete(HOLDS, HoldRecord(image=image_id, holder=holder).key), fleeting=True)
+            await self._records.write(Delete(HOLDS, HoldRecord(image=image_id, holder=holder).key), transient=True)
             holders = self.index.holds.get(image_id, set())
             holders.discard(holder)
             image = self.index.images.get(image_id)
@@ -213,23 +213,16 @@ class ImageStore:
         raw: bytes,
         config: ImageConfig,
         references: Iterable[Reference],
-        parent: str,
-        *,
-        built: bool,
-        classic: bool,
-        later: bool,
-        brought: bool,
-        platform: str,
-        documents: Sequence[str],
-        for_tasks: bool,
+        origin: Origin,
     ) -> str:
         """Write an image and its names; see `Ingestion.register`."""
         image = await ingestion.put(raw)
-        if not later:
+        if not origin.later:
             await self.disk.run(self._sync_to_disk)
             faultpoint.reach("image.synced")
         async with self._change:
             old = self.index.images.get(image) or ImageRecord(id=image, cache_only=True, for_tasks=True)
+            parent = origin.parent
             if self.index.is_cycle(image, parent):  # a reproducible build can give the image that it was built on
                 parent = ""
             now = self._clock.now_ns()
@@ -239,31 +232,30 @@ class ImageStore:
                 old,
                 chains=tuple(layer.chain for layer in ingestion.layers),
                 parent=parent or old.parent,
-                tagged_ns=now if named and not brought else old.tagged_ns,
+                tagged_ns=now if named and not origin.received else old.tagged_ns,
                 removed=False,
-                built=built or old.built,
-                classic=classic or old.classic,
-                cache_only=built and not named and old.cache_only,
-                brought_ns=now if brought and not for_tasks else old.brought_ns,
-                for_tasks=for_tasks and old.for_tasks,
+                built=origin.built or old.built,
+                classic=origin.classic or old.classic,
+                cache_only=origin.built and not named and old.cache_only,
+                brought_ns=now if origin.received and not origin.for_tasks else old.brought_ns,
+                for_tasks=origin.for_tasks and old.for_tasks,
                 unused_since_ns=0,
                 for_deployment=old.for_deployment or is_deployment(names),
             )
             is_pull = any(name.digest for name in names)
-            if not (for_tasks or is_pull or is_deployment(names)):
+            if not (origin.for_tasks or is_pull or is_deployment(names)):
                 record = _named_by_hand(record, names, now)
-            behind = self._add_platform(named, image, platform, documents)
-            targets = {
-                str(name): msgspec.structs.replace(behind, displaced=self.index.displaced_by_task(name, image))
-                if for_tasks
-                else behind
-                for name in names
-            }
+            reference_record = self._add_platform(named, image, origin.platform, origin.documents)
+            targets = dict.fromkeys(named, reference_record)
+            if origin.for_tasks:
+                for reference in names:
+                    displaced = self.index.displaced_by_task(reference, image)
+                    targets[str(reference)] = msgspec.structs.replace(reference_record, displaced=displaced)
             others = [
                 *(Put(LAYERS, layer.chain, layer) for layer in ingestion.layers),
                 *(Put(REFERENCES, name, target) for name, target in targets.items()),
             ]
-            if later:
+            if origin.later:
                 self._writeback.defer(record, *others)
             else:
                 await self._writeback.write(Put(IMAGES, image, record), *others)
@@ -280,9 +272,9 @@ class ImageStore:
             keys = [str(name) for name in named]
             here = [self.index.images_of(key) for key in keys]
             if image in self.index.images and here[-1] and here[0] == here[-1] and image not in here[0]:
-                behind = self._add_platform(keys, image, platform)
+                reference_record = self._add_platform(keys, image, platform)
                 for name in named:
-                    await self._set_reference(name, behind)
+                    await self._set_reference(name, reference_record)
 
     def _add_platform(
         self, named: Sequence[str], image: str, platform: str, documents: Sequence[str] = ()
@@ -368,8 +360,8 @@ class ImageStore:
             statements = await self.statements.write(pins, attestations or {})
             if statements:
                 await self.disk.run(self._sync_to_disk)
-            behind = ReferenceRecord(image=image, platforms=dict(platforms), statements=statements)
-            await self.add_reference(target, behind, by_hand=by_hand)
+            reference_record = ReferenceRecord(image=image, platforms=dict(platforms), statements=statements)
+            await self.add_reference(target, reference_record, by_hand=by_hand)
         self.publish("tag", image, target.familiar())
 
     def _resolve_source(self, source: str, image: str) -> ReferenceRecord:
@@ -382,18 +374,20 @@ class ImageStore:
                 return self.index.get_reference(name)
         return ReferenceRecord(image=image)
 
-    async def add_reference(self, reference: Reference, behind: ReferenceRecord, *, by_hand: bool = False) -> None:
+    async def add_reference(
+        self, reference: Reference, reference_record: ReferenceRecord, *, by_hand: bool = False
+    ) -> None:
         """Point a name at existing images. Raises NotFound."""
         async with self._change:
-            for image in (behind.image, *behind.platforms.values()):
+            for image in (reference_record.image, *reference_record.platforms.values()):
                 if image not in self.index.images:
                     raise no_such_image_error(image)
-            await self._set_reference(reference, behind, by_hand=by_hand)
+            await self._set_reference(reference, reference_record, by_hand=by_hand)
 
     async def _set_reference(
-        self, target: Reference, behind: ReferenceRecord, *, for_tasks: bool = False, by_hand: bool = False
+        self, target: Reference, reference_record: ReferenceRecord, *, for_tasks: bool = False, by_hand: bool = False
     ) -> None:
-        images = {behind.image, *behind.platforms.values()}
+        images = {reference_record.image, *reference_record.platforms.values()}
         now = self._clock.now_ns()
         records = [
             msgspec.structs.replace(record, tagged_ns=now, cache_only=False, for_tasks=record.for_tasks and for_tasks)
@@ -408,9 +402,9 @@ class ImageStore:
         elif by_hand:
             records = [_named_by_hand(record, [target], now) for record in records]
         changes = [Put(IMAGES, record.id, record) for record in records]
-        await self._writeback.write(Put(REFERENCES, str(target), behind), *changes)
+        await self._writeback.write(Put(REFERENCES, str(target), reference_record), *changes)
         old = self.index.blobs_of(str(target))
-        self.index.set_reference(str(target), behind)
+        self.index.set_reference(str(target), reference_record)
         self.statements.drop(old)
         for record in records:
             self.index.change_image(record)
@@ -432,9 +426,9 @@ class ImageStore:
         """A user has pulled a name, so builds get what it stands for now, also if a task's pull has moved it first."""
         async with self._change:
             if str(name) in self.index.displaced:
-                behind = self.index.get_reference(str(name))
-                await self._writeback.write(Put(REFERENCES, str(name), behind))
-                self.index.set_reference(str(name), behind)
+                reference_record = self.index.get_reference(str(name))
+                await self._writeback.write(Put(REFERENCES, str(name), reference_record))
+                self.index.set_reference(str(name), reference_record)
 
     async def count_result(self, image: str) -> None:
         """The image is the result of a build. Call before it gets that build's names."""
@@ -449,7 +443,7 @@ class ImageStore:
         async with self._change:
             old = self.index.images.get(image)
             if old is not None and (record := msgspec.structs.replace(old, **fields)) != old:
-                await self._writeback.write(Put(IMAGES, image, record), happened=True)
+                await self._writeback.write(Put(IMAGES, image, record), deferrable=True)
                 self.index.change_image(record)
 
     async def set_parent(self, image: str, parent: str) -> None:
@@ -470,7 +464,7 @@ class ImageStore:
             step_records = [self.index.images[image] for image in images if image in self.index.images]
             records = [msgspec.structs.replace(record, built=False) for record in step_records]
             # A prune must work on a full disk, which gets these records later.
-            await self._writeback.write(*(Put(IMAGES, record.id, record) for record in records), happened=True)
+            await self._writeback.write(*(Put(IMAGES, record.id, record) for record in records), deferrable=True)
             for record in records:
                 self.index.change_image(record)
         return [record.id for record in records]
@@ -535,8 +529,8 @@ class ImageStore:
                 self.index, references.parse(text).tagged(), image, force=force, running=self.container_running
             )
             attributes = self.event_attributes(image, image)
-            for reference, behind in plan.point:
-                await self._set_reference(reference, behind)
+            for reference, reference_record in plan.point:
+                await self._set_reference(reference, reference_record)
             await self._untag_and_delete([], plan.delete)
         layers = await self.collect() if plan.delete else []
         for gone in plan.delete:
@@ -560,7 +554,7 @@ class ImageStore:
                 changes.append(Put(IMAGES, image, record))
             else:
                 changes.append(Delete(IMAGES, image))
-        await self._writeback.write(*changes, happened=True)  # on a full disk, a removal frees space
+        await self._writeback.write(*changes, deferrable=True)  # on a full disk, a removal frees space
         for reference in untag:
             old = self.index.blobs_of(str(reference))
             self.index.forget(str(reference))

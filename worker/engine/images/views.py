@@ -110,7 +110,9 @@ def inspect_image(index: Index, text: str, path_of: Callable[[str], Path]) -> Im
     tags, digests = _split_tags_and_digests(index.references_of(image))
     size = index.size(record)
     paths = [str(path_of(chain)) for chain in reversed(record.chains)]
-    data = {"UpperDir": paths[0], **({"LowerDir": ":".join(paths[1:])} if paths[1:] else {})} if paths else None
+    data = {"UpperDir": paths[0]} if paths else None
+    if data and len(paths) > 1:
+        data["LowerDir"] = ":".join(paths[1:])
     return ImageInspect(
         id=image,
         repo_tags=tags,

@@ -28,20 +28,20 @@ class Writeback:
         """Keep an image's records until `write` or `flush_records` needs them."""
         self._waiting[image.id] = image, (Put(IMAGES, image.id, image), *others)
 
-    async def write(self, *changes: Put | Delete, happened: bool = False) -> None:
+    async def write(self, *changes: Put | Delete, deferrable: bool = False) -> None:
         """Make all changes in a single transaction, together with waiting records of the changed images; or none, and
-        raise Internal or OSError. `happened`: see `Records.write`."""
+        raise Internal or OSError. `deferrable`: see `Records.write`."""
         changed = [change.value for change in changes if isinstance(change, Put)]
         images = [record for record in changed if isinstance(record, ImageRecord)]
         await self.flush_records(
-            [name for record in images for name in (record.id, record.parent)], *changes, happened=happened
+            [name for record in images for name in (record.id, record.parent)], *changes, deferrable=deferrable
         )
         for change in changes:
             if change.table == IMAGES and isinstance(change, Delete):
                 self._waiting.pop(change.key, None)
 
     async def flush_records(
-        self, images: Iterable[str], *changes: Put | Delete, synced: bool = False, happened: bool = False
+        self, images: Iterable[str], *changes: Put | Delete, synced: bool = False, deferrable: bool = False
     ) -> None:
         """Write the waiting records of `images`, and `changes` after them. `synced`: the files are on disk."""
         due: dict[str, tuple[Put, ...]] = {}
@@ -53,6 +53,6 @@ class Writeback:
             await self._sync()
         records = [record for entry in due.values() for record in entry]
         if records or changes:
-            await self._records.write(*records, *changes, happened=happened)
+            await self._records.write(*records, *changes, deferrable=deferrable)
         for name in due:
             self._waiting.pop(name, None)

@@ -409,7 +409,7 @@ class Plugins:
         )
 
     async def _save(self, record: PluginRecord) -> None:
-        await self._records.write(Put(TABLE, record.id, record), happened=True)
+        await self._records.write(Put(TABLE, record.id, record), deferrable=True)
         self._plugins[record.full_name] = record
 
     def _paths_of(self, plugin_id: str) -> PluginPaths:

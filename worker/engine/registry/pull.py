@@ -184,7 +184,7 @@ class Puller:
                 await self.fetcher.fetch(
                     content_store, ingestion, resolved.manifest.layers, resolved.image.rootfs.diff_ids, report
                 )
-                await ingestion.register(resolved.config, brought=True, later=True)
+                await ingestion.register(resolved.config, received=True, later=True)
 
     @staticmethod
     def _choose_error(before: ShoalError | None, now: ShoalError) -> ShoalError:
@@ -274,7 +274,7 @@ class Puller:
                     new_names,
                     named=not self._artifact,
                     later=not named,
-                    brought=True,
+                    received=True,
                     platform=resolved.platform,
                     documents=documents,
                     for_tasks=for_tasks,

@@ -26,34 +26,34 @@ _CLIENTS_FAULT = (
 )
 
 
-def to_docker_error(action: str, words: str, process: Mapping[str, Any]) -> ShoalError:
+def to_docker_error(action: str, message: str, process: Mapping[str, Any]) -> ShoalError:
     """The error for a failed create (`action` create) or exec.
 
     Docker's texts: the docker CLI maps `executable file not found` to exit code 127, `permission denied` to 126.
     """
     head = f"OCI runtime {action} failed: "
     command = (process.get("args") or [""])[0]
-    reason = words.rpartition(": ")[2].lower()
-    if action == "exec" and _GONE.match(words):
-        return NotFound(f"{head}{words}: unknown")
-    if _COMMAND.match(words) or _is_opening(words, command):
+    reason = message.rpartition(": ")[2].lower()
+    if action == "exec" and _GONE.match(message):
+        return NotFound(f"{head}{message}: unknown")
+    if _COMMAND.match(message) or _is_opening(message, command):
         if "/" not in command:  # entries other than programs do not count in the search
             reason = "executable file not found in $PATH"
         # A directory is refused as "operation not permitted"; clients look for Docker's word.
         reason = reason.replace("operation not permitted", "permission denied")
         return InvalidArgument(f'{head}exec: "{command}": {reason}: unknown')
-    if _DIRECTORY.match(words):
+    if _DIRECTORY.match(message):
         return InvalidArgument(
             f'{head}chdir to cwd ("{process.get("cwd")}") set in config.json failed: {reason}: unknown'
         )
-    subject, colon, last = words.rpartition(": ")
-    words = f"{subject}{colon}{last[:1].lower()}{last[1:]}"  # the kernel's reason as clients look for it
-    if any(text in words.lower() for text in _CLIENTS_FAULT):
-        return InvalidArgument(f"{head}{words}: unknown")
-    return Internal(f"{head}{words}: unknown")
+    subject, colon, last = message.rpartition(": ")
+    message = f"{subject}{colon}{last[:1].lower()}{last[1:]}"  # the kernel's reason as clients look for it
+    if any(text in message.lower() for text in _CLIENTS_FAULT):
+        return InvalidArgument(f"{head}{message}: unknown")
+    return Internal(f"{head}{message}: unknown")
 
 
-def _is_opening(words: str, command: str) -> bool:
+def _is_opening(message: str, command: str) -> bool:
     """Whether the command's own file could not be opened."""
-    opened = _OPENED.fullmatch(words)
+    opened = _OPENED.fullmatch(message)
     return opened is not None and command != "" and f"/{opened['path']}".endswith(f"/{command.lstrip('/')}")

@@ -61,14 +61,14 @@ class MountHook:
         prestart = [hook, *hooks.get("prestart", ())]
         return {**spec, "mounts": self._for_runtime, "hooks": {**hooks, "prestart": prestart}}
 
-    def explain_failure(self, words: str) -> ShoalError:
-        """Return the error of a failed creation. `words`: the runtime's, which may name a staging directory."""
+    def explain_failure(self, message: str) -> ShoalError:
+        """Return the error of a failed creation. `message`: the runtime's, which may name a staging directory."""
         if self._error is not None:
             return self._error
         for attachment in self._attachments:
             if attachment.is_staged:
-                words = words.replace(f"{attachment.source.lstrip('/')}`", f"{attachment.destination.lstrip('/')}`")
-        return to_docker_error("create", words, self._spec["process"])
+                message = message.replace(f"{attachment.source.lstrip('/')}`", f"{attachment.destination.lstrip('/')}`")
+        return to_docker_error("create", message, self._spec["process"])
 
     @contextlib.asynccontextmanager
     async def serve(self) -> AsyncIterator[None]:

@@ -210,6 +210,9 @@ class MonitorRuntime:
                 spec = hook.add_to(spec)
             smallfiles.write(f"{plan.bundle}/config.json", msgspec.json.encode(spec))
             crun = self._crun
+            # The fast path, which `state` enables, replaces the two calls of the OCI runtime that run these hooks.
+            has_late_hooks = not {"poststart", "poststop"}.isdisjoint(spec.get("hooks", {}))
+            state = "" if has_late_hooks else crun.state_directory(plan.id)
             async with contextlib.nullcontext() if hook is None else hook.serve():
                 process = await self._fork_monitor(
                     directory,
@@ -218,23 +221,18 @@ class MonitorRuntime:
                     create=crun.argv_create(plan.id, plan.bundle, directory, tty=plan.io.tty),
                     start=crun.argv_start(plan.id, directory),
                     cleanup=crun.argv_delete(plan.id),
-                    # The fast path replaces the two calls of the OCI runtime that run these hooks.
-                    state=""
-                    if {"poststart", "poststop"} & spec.get("hooks", {}).keys()
-                    else crun.state_directory(plan.id),
+                    state=state,
                     cgroup=cgroup,
                     scope=scope,
                     oom_score_adj=plan.spec["process"].get("oomScoreAdj"),
                 )
                 faultpoint.reach("monitor.forked")
-                words = await process.ready()
-            if words:
+                message = await process.ready()
+            if message:
                 await process.wait_for_monitor_exit()
-                raise (
-                    to_docker_error("create", words, plan.spec["process"])
-                    if hook is None
-                    else hook.explain_failure(words)
-                )
+                if hook is not None:
+                    raise hook.explain_failure(message)
+                raise to_docker_error("create", message, plan.spec["process"])
         except BaseException:
             await asyncio.shield(self._remove_leftovers(plan.id))
             raise
@@ -253,11 +251,11 @@ class MonitorRuntime:
 
     async def start(self, container_id: str) -> None:
         faultpoint.reach("monitor.starting")
-        words = await self._get_process(container_id).start()
+        message = await self._get_process(container_id).start()
         faultpoint.reach("monitor.started")
-        if words:
+        if message:
             spec = {"args": [container_id]}
-            raise to_docker_error("start", words, spec)
+            raise to_docker_error("start", message, spec)
 
     async def adopt(self, container_id: str, io: ProcessIO, exit_file: Path) -> Process | None:
         directory = self._monitor_directory(container_id)
@@ -265,8 +263,8 @@ class MonitorRuntime:
             process = await connect(directory, exit_file, self._make_loss_handler(container_id))
         except OSError:
             return await self._adopt_ended(container_id, directory, exit_file)
-        words = await _wait_until_ready(process)
-        if words and not process.ended:
+        message = await _wait_until_ready(process)
+        if message and not process.ended:
             # The monitor went meanwhile, and has left its exit file; or the monitor was killed.
             return await self._adopt_ended(container_id, directory, exit_file)
         self._running[container_id] = process
@@ -338,10 +336,10 @@ class MonitorRuntime:
                 create=self._crun.argv_exec(container_id, directory, tty=io.tty),
                 oom_score_adj=process.get("oomScoreAdj"),
             )
-            words = await created.ready()
-            if words:
+            message = await created.ready()
+            if message:
                 await created.wait_for_monitor_exit()
-                raise to_docker_error("exec", words, process)
+                raise to_docker_error("exec", message, process)
         except BaseException:
             _remove_monitor_directory(directory)
             raise

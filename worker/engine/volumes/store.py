@@ -215,7 +215,7 @@ class VolumeStore:
             return path
 
     def _emit_event(self, action: str, record: VolumeRecord, holder: str, how: Mapping[str, str]) -> None:
-        """An event, but for who only fills the volume."""
+        """Publish a volume event. The mount that copies an image's files into a new volume has none."""
         if FILLING not in holder:
             attributes = {"container": _container_of(holder), "driver": record.driver} | dict(how)
             self._events.publish("volume", action, record.name, attributes)
@@ -406,7 +406,7 @@ class VolumeStore:
         self._events.publish("volume", "destroy", name, {"driver": LOCAL})
 
     async def _save(self, record: VolumeRecord) -> VolumeRecord:
-        await self._records.write(Put(TABLE, record.name, record), happened=True)
+        await self._records.write(Put(TABLE, record.name, record), deferrable=True)
         self._volumes[record.name] = record
         return record
 

@@ -48,5 +48,5 @@ class StaticFiles:
         images, holder = self._deps.images, f"static-files-{hex_id()[:12]}"
         image = await images.resolve(name)
         stack.push_async_callback(images.release, image.id, holder)
-        await images.hold(image.id, holder, fleeting=True)
+        await images.hold(image.id, holder, transient=True)
         return [os.fspath(layer) for layer in image.layers]

@@ -173,7 +173,7 @@ class Creator:
             undo.push_async_callback(self._rootfs.remove, record.id)
             await self._rootfs.create(record.id, storage_size(host))
             undo.push_async_callback(deps.images.release, record.image_id, record.id)
-            await deps.images.hold(record.image_id, record.id, fleeting=record.fleeting)
+            await deps.images.hold(record.image_id, record.id, transient=record.transient)
             deps.networks.expect(network_request(deps, record, checking=True))
             container = await deps.store.add(record)
             undo.pop_all()

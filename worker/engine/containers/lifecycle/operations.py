@@ -98,7 +98,7 @@ class Lifecycle:
         """Keep restart policies from starting the container again. Without a policy nobody reads the mark, and the end
         of the run takes it to the disk."""
         unread = container.record.host_config.restart_policy.name in ("", "no")
-        await self._deps.store.change(container, lambda _: {"manually_stopped": True}, fleeting=unread)
+        await self._deps.store.change(container, lambda _: {"manually_stopped": True}, transient=unread)
 
     async def end_all(self, timeout_s: int) -> None:
         """The host goes down: end all running containers at once, each with its own stop signal. No user stopped them,

@@ -119,7 +119,7 @@ class Supervisor:
         container.settled.clear()
         try:
             removed_next = container.going or container.record.host_config.auto_remove
-            await deps.store.change(container, exit_fields, fleeting=removed_next)
+            await deps.store.change(container, exit_fields, transient=removed_next)
             container.process = None
             if ended.oom and not oom_reported:
                 deps.events.publish("container", "oom", container.id, container.attributes())

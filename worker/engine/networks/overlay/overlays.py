@@ -284,7 +284,7 @@ class Overlays:
                 if service
                 else Delete(model.OVERLAY_SERVICES, key)
             )
-        await self._records.write(*changes, happened=True)
+        await self._records.write(*changes, deferrable=True)
 
     async def _run_or_log(self, work: Coroutine[Any, Any, Any], what: str) -> bool:
         try:

@@ -29,7 +29,7 @@ class LiveEndpoints:
             if record is None or record.container_name == name:
                 return
             record = endpoints.rename_sandbox(record, name)
-            await self._deps.records.write(Put(model.SANDBOXES, record.id, record), fleeting=True)
+            await self._deps.records.write(Put(model.SANDBOXES, record.id, record), transient=True)
             self._deps.sandboxes.remember(record)
 
     async def connect(self, container_id: str, network: str, settings: EndpointSettings) -> EndpointSettings:

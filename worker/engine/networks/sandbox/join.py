@@ -65,7 +65,7 @@ class Joiner:
             if before is None and record.owned:
                 inode = await self._deps.kernel.make_namespace(Path(record.netns), userns)
                 record = replace(record, netns_inode=inode)
-            await self._deps.records.write(Put(model.SANDBOXES, record.id, record), fleeting=True)
+            await self._deps.records.write(Put(model.SANDBOXES, record.id, record), transient=True)
             self._deps.sandboxes.remember(record)
             if before is None:
                 files.write_files(record, self._effective_config(), self._deps.sandboxes.names)

@@ -37,7 +37,7 @@ class Releaser:
         await self._deps.kernel.forget_flows_to(left)
         addresses.release(left.endpoints, self._deps.catalog)
         change = Delete(model.SANDBOXES, left.id) if rest is None else Put(model.SANDBOXES, rest.id, rest)
-        await self._deps.records.write(change, fleeting=True)
+        await self._deps.records.write(change, transient=True)
 
     async def over(self, container_id: str = "") -> None:
         """Wait for all sandboxes that are leaving now, or for those of one container."""

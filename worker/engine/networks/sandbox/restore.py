@@ -50,7 +50,7 @@ class SandboxRestorer:
             for past in map(remaining.pop, lost):
                 log.info("sandbox of a past run removed container=%s", past.container_id[:12])
                 await self._deps.kernel.links_gone(past)
-                await self._deps.records.write(Delete(model.SANDBOXES, past.id), fleeting=True)
+                await self._deps.records.write(Delete(model.SANDBOXES, past.id), transient=True)
             if record.id in remaining:
                 holders |= dict.fromkeys(claims, record.id)
         return list(remaining.values())
