@@ -9,7 +9,7 @@ from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 NAMESPACE: Final = "shoal."
 RESERVED: Final = (NAMESPACE, "io.shoal.", "k3d.", "com.docker.swarm.")
 FREE: Final = frozenset(
-    "assets backup backup.check backup.command backup.keep backup.timezone backup.zone canary disposable dns "  # noqa: SIM905
+    "assets backup backup.check backup.command backup.timezone backup.zone canary disposable dns "  # noqa: SIM905
     "drain-timeout exclusive mesh min-available port-check promote publish. rebalance scale schedule schedule.missed "
     "schedule.overlap schedule.timezone schedule.zone share-volumes stop-delay volumes volumes.keep-old "
     "volumes.max-freeze volumes.standby run.shm-size run.memory-swap run.group-add "

@@ -12,13 +12,15 @@ from manager.access.stack import references, sizes
 from manager.access.stack.ownership import Ownership, stack_of
 from manager.labels import dependson
 from manager.labels.names import NAMESPACE, is_service_label
+from manager.labels.volumelabels import KEEP
 
 
 def needs_of_service(owner: Ownership, spec: ServiceSpec) -> Iterator[Need]:
     labels, stack = spec.labels, stack_of(spec.labels)
-    yield from needs_of_object(
-        owner, {name: value for name, value in labels.items() if key_of(name) not in FREE | NAMING}
-    )
+    restricted = {name: value for name, value in labels.items() if key_of(name) not in FREE | NAMING}
+    if KEEP in labels and _has_retention(owner, spec.name, labels[KEEP]):
+        del restricted[KEEP]
+    yield from needs_of_object(owner, restricted)
     yield from _needs_of_hosts(owner, labels)
     yield from sizes.needs_of_routes([labels, labels])  # as during an update
     for named in find_in_labels(labels):
@@ -35,6 +37,14 @@ def needs_of_service(owner: Ownership, spec: ServiceSpec) -> Iterator[Need]:
     for name, _ in dependson.parse_dependencies(labels):
         if service := owner.view.service_named(f"{stack}_{name}") or owner.view.service_named(name):
             yield from references.needs_of_service(owner, service.spec.name)
+
+
+def _has_retention(owner: Ownership, name: str, keep: str) -> bool:
+    """Another retention could remove the snapshots, which must outlast a leaked certificate. Those of a removed service
+    stay under its name, so a new service needs the grant too, unless it returns as it was."""
+    present = owner.view.service_named(name)
+    specs = owner.own_specs if present is None else [present.spec]
+    return any(spec.name == name and spec.labels.get(KEEP) == keep for spec in specs)
 
 
 def _needs_of_secret(owner: Ownership, stack: str, named: Reference) -> Iterator[Need]:

@@ -108,6 +108,7 @@ FILES = {
 LABELS = {
     "after": "blog_web",
     "backup.binds": "/data",
+    "backup.keep": "last=1",
     "backup.repository": "/srv/backups",
     "backup.secret": "blog_file",
     "env.A": "eu_file",

@@ -290,6 +290,30 @@ async def test_the_settings_of_a_granted_dns_provider_cannot_be_replaced(tmp_pat
         await world.ok(world.ci, "POST", "/secrets/create", named_spec("shop_other") | {"Data": "eA=="})
 
 
+async def test_only_another_retention_needs_a_grant(tmp_path):
+    def with_retention(keep, name="shop_web", argument="a"):
+        labels = {
+            "shoal.backup": "@daily",
+            "shoal.backup.repository": "s3:a.test/b",
+            "shoal.backup.secret": "shop_file",
+        }
+        labels |= {"shoal.backup.keep": keep} if keep else {}
+        change = deep_merge(mount(Source=f"{name}_data"), container(Args=[argument]))
+        return spec(name, change | {"Labels": labels})
+
+    async with world_in(tmp_path) as world:
+        await world.allow("label:shoal.backup.repository=s3:a.test/b")
+        await world.ok(world.admin, "POST", world.update(), with_retention("daily=7"))
+        await world.ok(world.ci, "POST", world.update(), with_retention("daily=7", argument="b"))
+        grant = "label:shoal.backup.keep=last=1"
+        await world.refuses("POST", world.update(), with_retention("last=1"), saying=grant)
+        await world.refuses("POST", "/services/create", with_retention("last=1", "shop_db"), saying=grant)
+        await world.ok(world.ci, "POST", world.update(), with_retention(""))
+        await world.refuses("POST", world.update(), with_retention("daily=7"), saying="keep=daily=7")
+        await world.allow(grant)
+        await world.ok(world.ci, "POST", world.update(), with_retention("last=1"))
+
+
 async def test_a_pattern_gives_no_wildcard_route(tmp_path):
     async with world_in(tmp_path) as world:
         await world.allow("host:*.example.com")
