@@ -92,7 +92,7 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     has_copied: bool = False
     """The last run has got as far as the local copy, so a repetition would load the node and freeze the service."""
     attempts: int = 0
-    """How many default backups in a row have failed after that point (`defaultbackups.ATTEMPTS_MAX`)."""
+    """How many backups in a row have failed after that point, or lack data (`defaultbackups.ATTEMPTS_MAX`)."""
     freeze_timed_out: bool = False
     """Of a default backup, since the last snapshot or request. The next one freezes only with a wide margin."""
     served_request: int = 0

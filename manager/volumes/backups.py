@@ -161,6 +161,8 @@ def plan_backups(
                 due = min(due, status.failed_at + RETRY_NS)
             elif status.error and 0 < status.attempts < defaultbackups.ATTEMPTS_MAX:
                 due = min(due, status.failed_at + defaultbackups.RETRY_NS)
+            elif defaultbackups.is_retried_for_data(service, number, status, policy.keep):
+                due = min(due, status.started_at + defaultbackups.RETRY_NS)
             if is_default and (is_busy or not defaultbackups.may_start(view, service, slot, status, now)):
                 due = max(due, now + TASK_WAIT_NS)
             check_due = repositorychecks.check_time(view, service, number, status, policy)

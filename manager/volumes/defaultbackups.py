@@ -24,7 +24,7 @@ from manager.volumes.targets import is_ready
 
 RETRY_NS: Final = 3600 * NS
 ATTEMPTS_MAX: Final = 3
-"""For one night, of backups that fail after their local copy has begun. Each attempt loads the node."""
+"""For one night, of backups that lack data, or fail after their local copy has begun. Each attempt loads the node."""
 SMALL_BYTES: Final = 16 << 20
 OVERDUE_NS: Final = 12 * 3600 * NS
 """After the scheduled time. The runs take turns, so the last one may start hours later."""
@@ -167,9 +167,15 @@ def keeps_others_waiting(service: Service) -> bool:
 
 def count_attempts(status: BackupStatus, report: VolumeReport) -> int:
     """`BackupStatus.attempts` after a run. A freeze that has timed out would do so again, so it ends the attempts."""
-    if not report.error or not report.has_copied or report.snapshot:
+    has_failed = report.error and report.has_copied and not report.snapshot
+    if not has_failed and not report.lacking:
         return 0
     return ATTEMPTS_MAX if report.freeze_timed_out else status.attempts % ATTEMPTS_MAX + 1
+
+
+def is_retried_for_data(service: Service, number: int, status: BackupStatus, keep: Mapping[str, int]) -> bool:
+    """Whether a backup is repeated for what it has left out. With `last`, retries would displace older snapshots."""
+    return 0 < status.attempts < ATTEMPTS_MAX and "last" not in keep and bool(describe_lacking(service, number))
 
 
 def may_start(view: View, service: Service, slot: SlotStatus, status: BackupStatus, now: int) -> bool:

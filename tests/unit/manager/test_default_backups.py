@@ -171,6 +171,31 @@ def test_a_refused_backup_is_tried_twice_more_an_hour_apart_each_night():
             service = fail(service, now, has_copied=True)
 
 
+def back_up(service, now, lacking):
+    result = VolumeReport(id="run", done=True, snapshot="s", taken_at=now, left_out=list(lacking), lacking=lacking)
+    return reported(planned(service, now=now), "a", result, now)
+
+
+LACKING = {bind_name(UPLOADS.target): "its file server does not respond"}
+
+
+@pytest.mark.parametrize("labels", [{}, {"shoal.backup": "0 3 * * *"}], ids=["default", "label"])
+def test_a_backup_that_lacks_data_is_tried_twice_more_each_night(labels):
+    service = deployed(labels=labels, mounts=[DATA, UPLOADS])
+    for night in (NIGHT, NIGHT + 24 * HOUR):
+        for now in (night, night + HOUR, night + 2 * HOUR):
+            assert not starts(service, now=now - NS)
+            assert starts(service, now=now)
+            service = back_up(service, now, LACKING)
+
+
+def test_a_backup_is_not_repeated_once_it_has_all_data_or_if_that_would_displace_snapshots():
+    service = back_up(deployed(mounts=[DATA, UPLOADS]), NIGHT, LACKING)
+    assert not starts(back_up(service, NIGHT + HOUR, {}), now=NIGHT + 23 * HOUR)
+    counting = replace(SITE, settings=replace(SETTINGS, keep={"last": 3}))
+    assert not starts(service, now=NIGHT + 23 * HOUR, site=counting)
+
+
 def test_a_freeze_that_has_timed_out_waits_for_the_next_night():
     failed = fail(deployed(), NIGHT, has_copied=True, freeze_timed_out=True)
     assert not starts(failed, now=NIGHT + 24 * HOUR - NS)
