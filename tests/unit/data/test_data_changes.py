@@ -244,17 +244,22 @@ def test_a_path_does_not_get_an_empty_volume_because_its_data_moves_to_another_p
 def test_a_change_of_directory_is_refused_while_the_node_with_the_data_is_down() -> None:
     swarm = Swarm()
     swarm.deploy({"db": at("/srv/a")})
-    (text,) = texts(swarm.admit(stack_of({"db": at("/srv/b")}), silent=["w1"]).plan)
-    assert "its data is in directory /srv/a" in text
+    refusals = texts(swarm.admit(stack_of({"db": at("/srv/b")}), silent=["w1"]).plan)
+    assert any("its data is in directory /srv/a" in text for text in refusals)
     assert not texts(swarm.admit(stack_of({"db": at("/srv/a")}), silent=["w1"]).plan)
 
 
-def test_a_new_directory_deploys_with_the_name_of_a_node_that_may_have_files() -> None:
-    found = plan({"db": at("/srv/a")}, silent=["w1"])
-    assert (found.refusals, found.warnings) == (
-        [],
-        ["s_db: starts on an empty /srv/a. w1 did not respond, and may have files there"],
-    )
+def test_a_new_directory_is_refused_while_a_node_that_may_have_its_files_is_silent() -> None:
+    services = {"db": at("/srv/a")}
+    assert texts(plan(services, silent=["w1"])) == ["s_db: directory /srv/a may be on w1, which did not respond"]
+    assert not texts(plan(services, silent=["w1"], allow_empty_volumes=["/srv/a"]))
+    assert not texts(plan(services, silent=["w1"], is_restore=True))
+    assert not texts(plan(services))
+
+
+@pytest.mark.parametrize("source", ["data", "/etc/localtime", "/var/run/docker.sock"])
+def test_a_silent_node_does_not_hold_up_a_new_volume_or_a_file_of_the_host(source: str) -> None:
+    assert not texts(plan({"db": at(source)}, silent=["w1"]))
 
 
 SEVENTEEN, EIGHTEEN = {"db": at("old", "/pg/data")}, {"db": at("new", "/pg")}

@@ -119,7 +119,7 @@ def test_a_service_goes_to_the_node_on_which_its_directory_has_data() -> None:
     assert placed(app, directories=both[1:]) == {"s_app": "w2"}
     assert placed(app, directories=both) == ["s_app: directory /srv/app is on w1 and w2"]
     assert placed({"app": mounting("/srv/app", labels={"shoal.volumes": "prefer"})}, directories=both) == {}
-    assert placed(app, silent=["w2"]) == {"s_app": "m1"}
+    assert placed(app, silent=["w2"], allow_empty_volumes=["/srv/app"]) == {"s_app": "m1"}
     running = {"before": app, "homes": {"s_app": {"m1"}}}
     assert placed(app, directories=both, silent=["w2"], **running) == {"s_app": "m1"}
     other = {"before": {"app": mounting("/srv/other")}, "directories": both}

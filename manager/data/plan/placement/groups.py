@@ -146,15 +146,13 @@ def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
     if unknown and plan.survey.silent:
         for service in group:
             service.record = replace(service.record, is_unconfirmed=service.before is None)
-        if named := [name for name in unknown if copies.is_only_in_history(plan, name)]:
+        # When that node returns, it reports its volumes, but not its directories. A rollback must not wait for it.
+        paths = [] if plan.request.is_rollback else list(filter(is_path, unknown))
+        if named := [name for name in unknown if name in paths or copies.is_only_in_history(plan, name)]:
             text = f"{describe_place(named[0])} may be on {plan.node_names(plan.survey.silent)}, which did not respond"
             plan.refuse_unless_allowed(
                 group, text, "Start that node, or remove it with shoal node remove NODE", places=named
             )
-        elif paths := [name for name in unknown if is_path(name)]:
-            # When that node returns, it reports its volumes, but not its directories.
-            silent = plan.node_names(plan.survey.silent)
-            plan.warn(group[0], f"starts on an empty {paths[0]}. {silent} did not respond, and may have files there")
     return {name: nodes for name, nodes in needs.items() if nodes}
 
 

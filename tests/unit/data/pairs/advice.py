@@ -10,6 +10,7 @@ from dataclasses import replace
 from tests.unit.data.pairs.grammar import DATA_NODE, EXTERNAL, NAMED
 
 BY_HAND = (
+    "Start that node",
     "copy the directory",
     "If it is only a cache",
     "If the files are a cache",
