@@ -79,6 +79,7 @@ def main(words: Sequence[str]) -> str:
                 values = ValuesOfRollback(client, info, args.name, history, target, specs)
                 specs, new_files = values.specs, values.new_files
                 planner.notes += values.notes
+                planner.private_values = values.private_values
                 body = ValuesBody(values=values.returned)
                 returns_values = bool(values.returned)
                 if returns_values:

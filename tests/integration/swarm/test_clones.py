@@ -200,6 +200,7 @@ def test_the_plan_names_an_older_stored_file_and_an_untracked_config(ann):
     assert "gets the stored old.env, old.key in place of new.env, new.key" in output
     assert ("a.conf" in output, "b.conf: git does not track" in output) == (False, True)
     assert "returns to old.env" in follow(ann, ".", "rollback", "shop", "1", "--dry-run")
+    assert "pass --yes" in ann.command("rollback", "shop", "1", status=1)
 
 
 def test_the_plan_names_stored_files_that_are_renamed_with_their_service(ann):

@@ -1,7 +1,7 @@
 """Reads the output of the jobs that a deployment waits for."""
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from api.client.client import Client
@@ -15,6 +15,7 @@ from cli import output
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply.rollout import Rollout
 from cli.swarm.deploy.apply.submit import Watch
+from cli.swarm.deploy.masking import mask
 
 LINES_MAX: Final = 100
 """Of each job, with all its attempts."""
@@ -57,10 +58,11 @@ class JobOutput:
                 self._ended.add(name)
             if is_due or has_ended:
                 with contextlib.suppress(ShoalError, ValueError), self._client.timeout(READ_S):
-                    lines.extend((name, line) for line in self._read_job(name, watch, has_ended=has_ended))
+                    new = self._read_job(name, watch, rollout.plan.private_values, has_ended=has_ended)
+                    lines.extend((name, line) for line in new)
         return lines
 
-    def _read_job(self, name: str, watch: Watch, *, has_ended: bool) -> Iterator[str]:
+    def _read_job(self, name: str, watch: Watch, private_values: Collection[str], *, has_ended: bool) -> Iterator[str]:
         counts = self._counts.setdefault(name, {})
         for task in tasks_of(self._client, watch.id):
             if task.id in watch.change.old_tasks or not task.status.container_status:
@@ -71,7 +73,7 @@ class JobOutput:
             new = lines[counts.get(task.id, 0) :]
             room = LINES_MAX - sum(counts.values()) if len(lines) < READ_MAX else 0
             counts[task.id] = counts.get(task.id, 0) + len(new[:room])
-            yield from map(_format_line, new[:room])
+            yield from (_format_line(line, private_values) for line in new[:room])
             if len(new) > room:
                 self._ended.add(name)
                 yield output.with_target(f"its output is too long to show here; shoal logs {name} has all of it")
@@ -82,6 +84,6 @@ def _is_awaited_job(watch: Watch) -> bool:
     return watch.sent and watch.is_awaited and watch.planned.mode.is_job and SCHEDULE not in watch.planned.labels
 
 
-def _format_line(line: str) -> str:
-    text = visible_text(line.removesuffix("\r"))
+def _format_line(line: str, private_values: Collection[str]) -> str:
+    text = mask(visible_text(line.removesuffix("\r")), private_values)
     return output.LOG_PREFIX + (text if len(text) <= WIDTH_MAX else f"{text[:WIDTH_MAX]}...")

@@ -136,6 +136,19 @@ class CheckoutCheck:
             yield from (PrivateField(service.spec.name, name) for name in used)
 
 
+def list_private_values(
+    project: Project, config: Json, variables: Sequence[SetVariable], values: Mapping[str, str]
+) -> set[str]:
+    """Returns the values that git does not have: those from untracked files, and from the shell, as in CI."""
+    untracked = _find_untracked(project.directory, {variable.file for variable in variables} - {""})
+    found = set()
+    for variable in variables:
+        if not variable.file or variable.file in untracked:
+            entry = config["services"].get(variable.service, {})
+            found.add(((entry.get("environment") or {}) if variable.service else values).get(variable.name) or "")
+    return found
+
+
 def _find_untracked(root: Path, names: set[str]) -> set[str]:
     """Each is looked up in its own directory, which may be above the project's."""
     paths = {name: Path(os.path.normpath(root / name)) for name in names}

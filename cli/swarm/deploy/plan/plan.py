@@ -44,6 +44,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """Those of them that get other tasks."""
     lines: Sequence[str] = ()
     """As it is printed."""
+    private_values: frozenset[str] = frozenset()
+    """To be hidden in the output of tasks."""
 
     @property
     def removed_names(self) -> list[str]:

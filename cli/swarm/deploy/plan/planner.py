@@ -17,6 +17,7 @@ from cli import output
 from cli.swarm.common.compose import contains_home
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.lock import history_of
+from cli.swarm.deploy.masking import list_texts
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
 from cli.swarm.deploy.notes import Loss, digest_note, group_notes
 from cli.swarm.deploy.options import Options
@@ -83,6 +84,8 @@ class Planner:
         """Those that the deployment of a file removes or loosens."""
         self.lost_outbound: list[str] = []
         """The services on internal networks whose tasks lose the outbound access that a port or route has given."""
+        self.private_values: set[str] = set()
+        """As in `Plan`. The contents of the stack's secrets are added to them."""
         self.successions: dict[str, replacement.Succession] = {}
         """By name, the services that the last plan removes to make way for others."""
 
@@ -146,6 +149,8 @@ class Planner:
         names = [service.spec.name for service in stack.services]
         taken_over = {name: set(data.gained.get(name, ())) for name in names}
         givers = {name: dataplan.find_givers(data, stack, name) for name in names}
+        self.private_values |= list_texts(file.spec.data for file in stack.files if file.kind == "secret")
+        changes = replace(changes, private_values=frozenset(self.private_values))
         return replace(changes, lines=lines, taken_over=taken_over, givers=givers, locations=data.locations)
 
     def _list_removed_safeguards(self, present: Mapping[str, ServiceSpec], changes: Plan) -> list[str]:

@@ -12,7 +12,9 @@ from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
 from api.types.values import Value
 from cli.swarm.common.retry import call_with_retries
+from cli.swarm.deploy.masking import list_texts
 from cli.swarm.deploy.model import File
+from cli.swarm.deploy.notes import Loss
 from cli.swarm.deploy.plan.revert import is_migration
 from cli.swarm.deploy.swarm import list_versions
 from cli.swarm.deploy.translate.versions import versioning_of
@@ -51,6 +53,7 @@ class ValuesOfRollback:
         """To be stored again."""
         self.notes = [f"{describe_key(value.key)}: is rolled back to its earlier value" for value in self.returned]
         stored = stored.with_values(self.returned)
+        self.private_values = list_texts(value.data for value in stored.view.values)
         # No job runs again, so a job keeps its spec.
         others = [spec for spec in specs if not is_migration(spec)]
         patch = Patch(others, stored.latest, stored, fetch_versions(client, info, stack), history.present)
@@ -73,16 +76,16 @@ class ValuesOfRollback:
 
 def _describe_dropped(earlier: Stored, present: Stored) -> list[str]:
     """Nobody changes the keys in a file that another one has replaced, so they may have been revoked."""
-    notes = []
+    notes: list[str] = []
     for service in sorted(earlier.uses.keys() & present.uses.keys()):
         for file in sorted(earlier.uses[service].read_files - present.uses[service].read_files):
             state = "which is no longer stored" if present.content_of(file) is None else "whose values may be outdated"
-            notes.append(f"{service}: returns to {file}, {state}")
+            notes.append(Loss(f"{service}: returns to {file}, {state}"))
         # Before its import, a tracked file was read from the checkout, which leaves no use.
         for file in sorted(
             filter(present.overrides, present.uses[service].read_files - earlier.uses[service].read_files)
         ):
-            notes.append(f"{service}: does not get the stored {file}, but what that revision had in its place")
+            notes.append(Loss(f"{service}: does not get the stored {file}, but what that revision had in its place"))
     return notes
 
 
@@ -96,9 +99,13 @@ def _describe_unapplied(patch: Patch, stored: Stored, target: RevisionView) -> l
             outlook = "The next deployment applies it"
             if stored.is_foreign(certificate := stored.latest[key].certificate):
                 outlook = f"The certificate {certificate} has stored it, so a deployment may need it confirmed"
+            # The earlier value of one that has been changed may have been revoked.
+            kind = Loss if stored.was_stored_since(key, target.time) and len(stored.versions_of(key)) > 1 else str
             notes += [
-                f"{service}: gets the {describe_key(key)} of revision {target.number}, because the stored value cannot "
-                f"be put into that revision. {outlook}"
+                kind(
+                    f"{service}: gets the {describe_key(key)} of revision {target.number}, because the stored value "
+                    f"cannot be put into that revision. {outlook}"
+                )
                 for service in sorted(services)
             ]
     return notes

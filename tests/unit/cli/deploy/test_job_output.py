@@ -11,6 +11,8 @@ from api.types.swarm import ReplicatedJob, ServiceMode, ServiceSpec
 from cli.swarm.deploy.apply import joboutput
 from cli.swarm.deploy.apply.joboutput import LINES_MAX, WIDTH_MAX, JobOutput
 
+PRIVATE = {"s3cret.(key", "s3cret.(key-and-more\n", "first line of a key\r\nsecond line of a key", "shop", ""}
+
 
 class Swarm:
     """A job with an old task and a new one."""
@@ -42,7 +44,8 @@ class Swarm:
             id="j", sent=sent, is_awaited=True, planned=spec, change=SimpleNamespace(old_tasks=["old"])
         )
         seen = SimpleNamespace(progress=SimpleNamespace(phase=phase))
-        rollout = SimpleNamespace(seen={"migrate": seen}, watches={"migrate": watch})
+        plan = SimpleNamespace(private_values=PRIVATE)
+        rollout = SimpleNamespace(seen={"migrate": seen}, watches={"migrate": watch}, plan=plan)
         return [line for _, line in self.output.read(rollout, self.now, is_last=False)]
 
 
@@ -71,3 +74,18 @@ def test_long_output_ends_with_the_command_for_the_rest(swarm):
 
 def test_a_job_that_does_not_run_again_prints_nothing(swarm):
     assert swarm.write("one\n", Phase.DONE, sent=False) == []
+
+
+@pytest.mark.parametrize(
+    ("line", "shown"),
+    [
+        ("login with s3cret.(key, or s3cret.(key-and-more", "login with <hidden>, or <hidden>"),
+        ("second line of a key", "<hidden>"),
+        ("cannot reach postgres://app:pw@db/shop", "cannot reach postgres://<hidden>@db/shop"),
+        ("x" * (WIDTH_MAX - 8) + "s3cret.(key", "x" * (WIDTH_MAX - 8) + "<hidden>"),
+        ("migrated 3 tables of shop", "migrated 3 tables of shop"),
+    ],
+    ids=["values", "a line of a value", "a login", "at the end of a long line", "a short value"],
+)
+def test_private_values_are_hidden(swarm, line, shown):
+    assert swarm.write(f"{line}\n") == [f"| {shown}"]
