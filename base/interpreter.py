@@ -14,6 +14,8 @@ LAUNCHER = os.path.abspath(__file__)
 ROOT = os.path.dirname(os.path.dirname(LAUNCHER))
 """The directory that has Shoal's packages."""
 _PATH_OPTION = "--path="
+_NEVER_USED = ("concurrent.futures.interpreter", "concurrent.futures.process")
+"""Pools that no process of Shoal has. They would import `multiprocessing`."""
 
 
 def path_of(module: str) -> str:
@@ -40,7 +42,7 @@ def import_eagerly() -> None:
 
     A process may lose access to its modules: it changes its root or its user, or an upgrade replaces the files.
     """
-    sys.set_lazy_imports_filter(lambda *_: False)
+    sys.set_lazy_imports_filter(lambda _importer, name, _names: name in _NEVER_USED)
     from types import LazyImportType
 
     for module in list(sys.modules.values()):

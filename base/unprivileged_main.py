@@ -7,19 +7,18 @@ that gets the connection to the daemon and the listening sockets. The process en
 """
 
 import asyncio
-import importlib
 import json
 import logging
 import socket
 
-from base import chrooted, privileges
+from base import chrooted, footprint, privileges
 
 
 def main(_name: str, options: str) -> None:
     """Never in the daemon's own process: nothing brings the rights back."""
     startup = json.loads(options)
     logging.basicConfig(format="%(levelname)s %(message)s", level=startup["level"])
-    run = importlib.import_module(startup["module"]).prepare(startup["options"])
+    run = footprint.import_module(startup["module"]).prepare(startup["options"])
     chrooted.preload()
     connection, *sockets = [socket.socket(fileno=descriptor) for descriptor in startup["descriptors"]]
     privileges.drop_privileges(

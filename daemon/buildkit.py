@@ -2,7 +2,6 @@
 starts sooner without it."""
 
 import asyncio
-import importlib
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,6 +9,7 @@ from typing import TYPE_CHECKING
 from api.server.hijack import RawStream
 from api.server.streams import Report
 from api.types.build import BuildOutput, BuildRequest
+from base import footprint
 from base.clock import Clock
 from base.offload import Pool
 from daemon import VERSION
@@ -97,7 +97,7 @@ class LazyBuildKit:
         async with self._loading:
             if self._buildkit is None:
                 # In a thread: the API answers other clients meanwhile.
-                await asyncio.to_thread(importlib.import_module, "worker.engine.buildkit.engine")
+                await asyncio.to_thread(footprint.import_module, "worker.engine.buildkit.engine")
                 from worker.engine.buildkit.engine import BuildKit
 
                 images, registries, builder, files, run, clock = self._parts

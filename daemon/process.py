@@ -24,7 +24,7 @@ import uvloop
 
 from api.errors import Conflict, Internal, InvalidArgument, ShoalError
 from api.rules.specs.architectures import why_unsupported
-from base import diskerrors, faultpoint, libc, logsetup, openfiles, privileges, tlsclient
+from base import diskerrors, faultpoint, footprint, libc, logsetup, openfiles, privileges, tlsclient
 from base.privileges import Capability
 from base.supervise import OnFailure, TaskOwner, exit_handlers
 from daemon import codesnapshot, stackdump
@@ -127,7 +127,10 @@ async def _run_daemon(config: daemon_config.Config, words: Sequence[str], manage
     # Late: these imports start threads, and the namespace comes first.
     with _without_collections():
         with tlsclient.without_authorities():
-            import aiohttp  # noqa: F401
+            footprint.import_module("aiohttp")
+        # In two steps, so that the second one reuses what the first has freed.
+        footprint.import_module("worker.engine.containers.engine")
+        footprint.import_module("daemon.daemon")
         from daemon.daemon import Daemon
 
     # The start does not wait for it: on a slow disk, reading some hundred files takes seconds.

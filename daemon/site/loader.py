@@ -1,10 +1,10 @@
 """Loads the code for the site's backup on demand. Workers and single hosts do without it."""
 
 import asyncio
-import importlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from base import footprint
 from daemon.config.settings import Config
 from daemon.engine import Engine
 from daemon.features.volumes.loader import SwarmVolumes
@@ -44,7 +44,7 @@ class Site:
             await asyncio.sleep(LOOK_S)
             manager = member.manager
             if manager is not None and manager.store.view().site_backup() is not None:
-                await asyncio.to_thread(importlib.import_module, "daemon.site.backups")
+                await asyncio.to_thread(footprint.import_module, "daemon.site.backups")
                 from daemon.site.backups import run_while_leading
 
                 await run_while_leading(manager, self._make_host())
@@ -52,7 +52,7 @@ class Site:
     async def api(self) -> SiteApi:
         """Raises NotInSwarm on a node that is no manager."""
         manager = self._manager()
-        await asyncio.to_thread(importlib.import_module, "daemon.site.api")
+        await asyncio.to_thread(footprint.import_module, "daemon.site.api")
         from daemon.site.api import SiteApi
 
         return SiteApi(manager, self._make_host(), await self._volumes.api(), self._restoring)

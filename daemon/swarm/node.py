@@ -5,7 +5,6 @@ promoted and demoted (`step`). `membership` decides when a member starts and sto
 """
 
 import asyncio
-import importlib
 import logging
 import random
 import secrets
@@ -24,7 +23,7 @@ from api.types.dispatch import SessionMessage
 from api.types.objects import NodeDescription
 from api.types.peers import PEER_PORT
 from api.types.usage import HostFinding
-from base import diskerrors, taskhealth
+from base import diskerrors, footprint, taskhealth
 from base.clock import Clock
 from base.hostport import host_of, split
 from base.hostsocket import DOCKER
@@ -464,7 +463,7 @@ class SwarmMember:
 
     async def _start_manager(self, founding: Bootstrap | None) -> None:
         # A worker does without this code. In a thread: the agent and the API go on meanwhile.
-        await asyncio.to_thread(importlib.import_module, "manager.manager")
+        await asyncio.to_thread(footprint.import_module, "manager.manager")
         from manager.manager import Manager, ManagerConfig
 
         if self._original:

@@ -3,7 +3,6 @@ do with one: a host of its own starts sooner without it, and in less memory.
 """
 
 import asyncio
-import importlib
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
@@ -13,6 +12,7 @@ from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.dispatch import AttachRequest, AttachResponse
 from api.types.objects import NodeDescription
 from api.types.system import SwarmInfo
+from base import footprint
 from base.clock import Clock
 from daemon.config.settings import Config
 from daemon.swarm.state import is_member
@@ -65,7 +65,7 @@ class Swarm:
         async with self._loading:
             if self._membership is None:
                 # In a thread: the API answers others meanwhile.
-                await asyncio.to_thread(importlib.import_module, "daemon.swarm.membership")
+                await asyncio.to_thread(footprint.import_module, "daemon.swarm.membership")
                 from daemon.swarm.membership import Membership
 
                 self._membership = Membership(*self._parts)

@@ -1,7 +1,6 @@
 """The leader's loop that keeps a current certificate in the store for each host name with a route."""
 
 import asyncio
-import importlib
 import logging
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
@@ -11,6 +10,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument, ShoalError
 from api.rules.labels.httplabels import ACME, INTERNAL, SECRET, dns_secret, is_acme
 from api.types.httpproxy import HttpCertificate, HttpConfig
+from base import footprint
 from base.clock import NS
 from manager.httpproxy import renewal, x509
 from manager.httpproxy.routes import config_of
@@ -94,7 +94,7 @@ class CertificateLoop:
             watch.wake()
 
     async def _talk_to_ca(self, job: Job) -> None:
-        await asyncio.to_thread(importlib.import_module, "manager.httpproxy.orders")
+        await asyncio.to_thread(footprint.import_module, "manager.httpproxy.orders")
         from manager.httpproxy.orders import Order, check_window, order_by_dns
 
         config = await self._store.update(Component.MANAGER, _with_account_key)

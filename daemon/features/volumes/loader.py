@@ -1,11 +1,11 @@
 """Loads the code for copies of volumes on demand. It imports gRPC, which a single host does without."""
 
 import asyncio
-import importlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from base import footprint
 from base.supervise import TaskOwner
 from daemon.config.settings import Config
 from daemon.engine import Engine
@@ -75,7 +75,7 @@ class SwarmVolumes:
             self._member = None
 
     async def api(self) -> VolumeApi:
-        await asyncio.to_thread(importlib.import_module, "daemon.features.volumes.api")
+        await asyncio.to_thread(footprint.import_module, "daemon.features.volumes.api")
         from daemon.features.volumes.api import VolumeApi
 
         return VolumeApi(self._ensure_loaded(), self._member, self._manager)
