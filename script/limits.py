@@ -58,7 +58,7 @@ class Limit(NamedTuple):
 SECTIONS: dict[str, list[Limit]] = {
     "Deployments": [
         Limit("a rollout, and each wait before it (`--timeout`)", "api.types.stacks.TIMEOUT_S", seconds),
-        Limit("the wait for a node with room for a task", "api.rules.rollout.updates.UNSCHEDULABLE_S", seconds),
+        Limit("the wait for a node with room for a task", "api.rules.rollout.settling.UNSCHEDULABLE_S", seconds),
         Limit("failures of one replica that fail a new service", "api.rules.rollout.judge.FAILURES_MAX", count),
         Limit(
             "the time that a new task is watched (`update_config.monitor`)", "api.types.swarm.MONITOR_NS", nanoseconds

@@ -6,12 +6,12 @@ from api.rules.rollout.addresscheck import wait_beside_watch
 from api.rules.rollout.crashes import WORKERS_MAX_S, watch_workers
 from api.rules.rollout.decision import Decision
 from api.rules.rollout.reasons import Code, Reason
+from api.rules.rollout.settling import has_found_no_node, has_settled
 from api.rules.rollout.state import Fail, Seen, Service, ServiceState, Stage, Step, Wait
 from api.types.progress import Phase
 
 POLL_S: Final = 0.1
 POLL_MAX_S: Final = 1.0
-UNSCHEDULABLE_S: Final = 20.0
 UNCHANGED_S: Final = 20.0
 """How long to wait for a task of an unchanged service that happens to be starting."""
 
@@ -42,7 +42,7 @@ def _record_awaited(decision: Decision, service: ServiceState, facts: Service, s
         service.started_at = now
     service.running, service.started = progress.fresh, started
     service.extra_watch_s = max(service.extra_watch_s, progress.extra_watch_s)
-    if lacks_node and now - service.since > UNSCHEDULABLE_S + service.extra_watch_s:
+    if has_found_no_node(progress, now - service.since, service.extra_watch_s):
         service.fault = Code.NO_NODE
     elif seen.is_superseded:
         service.fault = Code.SUPERSEDED
@@ -50,8 +50,7 @@ def _record_awaited(decision: Decision, service: ServiceState, facts: Service, s
     if service.phase not in (Phase.ROLLING_BACK, Phase.FAILED):
         is_refused = any(task.status.port_check and task.status.listens for task in progress.starting)
         service.is_held = is_refused and facts.starts_first and not facts.is_new and not service.is_live
-    is_monitored = not progress.fresh or now - service.since >= facts.monitor_s
-    service.is_finished = service.phase is Phase.FAILED or (service.phase is Phase.DONE and is_monitored)
+    service.is_finished = service.phase is Phase.FAILED or has_settled(progress, now - service.since, facts.monitor_s)
 
 
 def _record_unchanged(decision: Decision, service: ServiceState, seen: Seen) -> None:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from api.rules.rollout.updates import UNSCHEDULABLE_S
+from api.rules.rollout.settling import has_found_no_node, has_settled
 from api.types.progress import Phase, Progress
 from api.types.swarm import MONITOR_NS
 from base.clock import NS
@@ -45,10 +45,8 @@ def wait_for_changes(changes: Mapping[str, Change], poll: Poll, display: Display
             if (state.phase, state.fresh) != (states[name].phase, states[name].fresh):
                 since[name] = now
             states[name] = state
-            is_stuck = state.phase is Phase.UNSCHEDULABLE and now - since[name] > UNSCHEDULABLE_S + watch_s
-            # A new task that crashes at once must not count as running.
-            is_done = state.phase is Phase.DONE and (not state.fresh or now - since[name] >= change.monitor_s)
-            if state.phase is Phase.FAILED or is_stuck:
+            is_done = has_settled(state, now - since[name], change.monitor_s)
+            if state.phase is Phase.FAILED or has_found_no_node(state, now - since[name], watch_s):
                 failed.append(name)
             elif not is_done:
                 waiting.append(name)
