@@ -54,6 +54,8 @@ class PromoteService(Operation, frozen=True, kw_only=True):
     """Let a canary's spec go to all tasks."""
 
     ref: str
+    version: int = 0
+    """Of the service, as for an update; 0 for any."""
 
 
 class SetStopped(Operation, frozen=True, kw_only=True):

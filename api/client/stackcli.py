@@ -8,10 +8,11 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from api.client import uiuser
+from api.client.target import config_directory, docker_config
 from api.errors import Cancelled, InvalidArgument, NotFound, Unavailable
 from api.rules.stacks import confirmedplan
 from api.types.audit import UI_USER_HEADER
@@ -44,31 +45,17 @@ def explain_snap(program: str) -> str:
     )
 
 
-def run_docker_stack(
-    socket: Path,
-    arguments: Sequence[str],
-    text: str | None = None,
-    user: int | None = None,
-    cancelled: threading.Event | None = None,
-) -> str:
-    """Run `docker stack` and return its output.
+def run_docker_stack(socket: Path, arguments: Sequence[str]) -> str:
+    """Run `docker stack` in this directory and environment, and return its output.
 
-    Args:
-        text: a compose file for `-c -`. Its writer may be somewhere else, so the command runs in an empty directory,
-            without the logins and the environment of this machine's user.
-        user: the command runs as this user, who may use the socket. A compose file can name files of this machine as
-            secrets and configs, and root could read them all.
-        cancelled: another thread sets it to kill the command.
-
-    Raises InvalidArgument with the CLI's complaint, NotFound without a docker CLI, Unavailable after `DEPLOY_S`,
-    Cancelled.
+    Raises InvalidArgument with the CLI's complaint, NotFound without a docker CLI, Unavailable after `DEPLOY_S`.
     """
-    command = _command_as_user(user, [docker_program(), "stack", *arguments])
-    return _run_command(f"docker stack {arguments[0]}", command, socket, text, user, cancelled)[0]
+    command = [docker_program(), "stack", *arguments]
+    return _run_command(f"docker stack {arguments[0]}", command, socket, None, None, None)[0]
 
 
 def has_compose(socket: Path, user: int | None, cancelled: threading.Event | None = None) -> bool:
-    """Whether `shoal deploy` finds the docker CLI with Compose 2 or later. Raises Unavailable, Cancelled."""
+    """Whether `run_shoal` finds the docker CLI with Compose 2 or later. Raises Unavailable, Cancelled."""
     command = _command_as_user(user, ["/usr/bin/env", "docker", "compose", "version"])
     try:
         _run_command("docker compose version", command, socket, "", user, cancelled)
@@ -81,19 +68,28 @@ def run_shoal(
     socket: Path,
     words: Sequence[str],
     text: str,
-    author: str,
-    plan: str | None,
+    variables: Mapping[str, str],
     user: int | None,
+    on_begun: Callable[[], None],
     cancelled: threading.Event,
 ) -> list[str]:
-    """Run a stack command of `shoal` as `run_docker_stack` runs `docker stack`. Returns its warnings and its
-    output, as lines. `text` is in `FILE`, and `author` goes into the history. `plan`: see `confirmedplan.VARIABLE`."""
+    """Run a stack command of `shoal`. Returns its warnings and its output, as lines.
+
+    Args:
+        text: the content of `FILE`. Its writer may be somewhere else, so the command runs in an empty directory,
+            without the logins and the environment of this machine's user.
+        user: the command runs as this user, who may use the socket. A compose file can name files of this machine as
+            secrets and configs, and root could read them all.
+        on_begun: called at the command's end if it has begun its revision.
+        cancelled: another thread sets it to kill the command.
+
+    Raises InvalidArgument with the command's complaint, Unavailable after `DEPLOY_S`, Cancelled.
+    """
     if user is None:
         command = interpreter.command("cli.__main__", *words, libraries=True)
     else:
         command = interpreter.command("cli.host.deployas", user, *words, libraries=True)
-    variables = {"LOGNAME": author} | ({} if plan is None else {confirmedplan.VARIABLE: plan})
-    output, warnings = _run_command(f"shoal {words[0]}", command, socket, text, user, cancelled, variables)
+    output, warnings = _run_command(f"shoal {words[0]}", command, socket, text, user, cancelled, variables, on_begun)
     return [*warnings.splitlines(), *output.splitlines()]
 
 
@@ -109,6 +105,7 @@ def _run_command(
     user: int | None,
     cancelled: threading.Event | None,
     variables: Mapping[str, str] | None = None,
+    on_begun: Callable[[], None] = lambda: None,
 ) -> tuple[str, str]:
     """Returns stdout and stderr. `text` is both the command's input and `FILE` in its directory."""
     with tempfile.TemporaryDirectory(prefix="shoald-stack-") as directory, open(Path(directory, FILE), "w+b") as stdin:
@@ -122,8 +119,9 @@ def _run_command(
         environment = {name: value for name, value in environment.items() if not name.startswith("DOCKER_TLS")}
         begun = Path(directory, BEGUN_FILE)
         environment[confirmedplan.BEGUN_VARIABLE] = str(begun)
-        if foreign and (headers := uiuser.user_headers()):
-            environment[uiuser.VARIABLE] = headers[UI_USER_HEADER]
+        if foreign:
+            if headers := uiuser.user_headers():
+                environment[uiuser.VARIABLE] = headers[UI_USER_HEADER]
             _configure_docker(Path(directory, ".docker"), headers, user)
         with subprocess.Popen(
             command,
@@ -142,6 +140,8 @@ def _run_command(
                 if foreign and process.returncode is None:
                     os.killpg(process.pid, signal.SIGKILL)  # with Compose, which may be the one that blocks
                 process.kill()
+                if begun.exists():
+                    on_begun()
     # The writer of the file does not know this directory.
     output, errors = (text.replace(f"{directory}/", "").replace(directory, ".") for text in (output, errors))
     if process.returncode:
@@ -151,10 +151,19 @@ def _run_command(
 
 def _configure_docker(directory: Path, headers: Mapping[str, str], user: int | None) -> None:
     directory.mkdir()
-    (directory / "config.json").write_text(json.dumps({"HttpHeaders": headers}))
+    # Of the user's configuration, the command gets only the plugins. Another user could not read them.
+    plugins = _list_plugin_directories() if user is None else []
+    (directory / "config.json").write_text(json.dumps({"HttpHeaders": headers, "cliPluginsExtraDirs": plugins}))
     if user is not None:
         for path in (directory, directory / "config.json"):
             os.chown(path, user, user)
+
+
+def _list_plugin_directories() -> list[str]:
+    """Those that the docker CLI of this process's user searches before the system's."""
+    extra = docker_config().get("cliPluginsExtraDirs")
+    directories = [*(extra if isinstance(extra, list) else []), config_directory() / "cli-plugins"]
+    return [os.path.abspath(str(directory)) for directory in directories]
 
 
 def _wait_for_output(

@@ -4,9 +4,7 @@ The docker CLI itself runs, against a socket that makes no change (`dryrun.py`),
 The manager then makes the recorded requests on a copy of its state, and so refuses what the deployment would refuse.
 """
 
-import os
 import tempfile
-import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -21,22 +19,13 @@ _DONE = {"create": "made", "update": "updated", "remove": "removed"}
 _KINDS = ("networks", "secrets", "configs", "services")
 
 
-def dry_run(
-    client: Client,
-    arguments: Sequence[str],
-    text: str | None = None,
-    user: int | None = None,
-    cancelled: threading.Event | None = None,
-) -> list[Change]:
-    """The docker CLI's intended changes. `text`, `user`, `cancelled`: see `stackcli.run_docker_stack`."""
+def dry_run(client: Client, arguments: Sequence[str]) -> list[Change]:
+    """The docker CLI's intended changes."""
     proxy = DryRun(client)
     with tempfile.TemporaryDirectory(prefix="shoald-plan-") as directory:
         socket = Path(directory) / "docker.sock"
         with proxy.listen(socket):
-            if user is not None:
-                os.chown(directory, user, user)
-                os.chown(socket, user, user)
-            run_docker_stack(socket, ["deploy", *arguments], text, user, cancelled)
+            run_docker_stack(socket, ["deploy", *arguments])
     return proxy.changes
 
 

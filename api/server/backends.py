@@ -104,8 +104,8 @@ class ControlBackend(Protocol):
         command: str = "",
     ) -> None: ...
 
-    async def promote_service(self, ref: str) -> None:
-        """Raises Conflict unless a canary waits."""
+    async def promote_service(self, ref: str, version: int = 0) -> None:
+        """Raises Conflict unless a canary waits, and OutOfSequence if the spec has changed since `version`."""
         ...
 
     async def set_stopped(self, ref: str, *, is_stopped: bool) -> None:

@@ -202,6 +202,8 @@ class SiteReport(Api, kw_only=True):
     """None from a manager of release 0.10.0."""
     data_error: str = ""
     """Which backups of data have failed, which default ones are overdue, and why."""
+    failed_data: list[str] = []
+    """The slots that `data_error` names."""
     removed_services: dict[str, int] = {}
     """By name, the number of default snapshots that each removed service has left."""
     directories: list[str] = []

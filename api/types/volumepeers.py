@@ -49,6 +49,8 @@ class VolumeInfo(Record, frozen=True, kw_only=True):
     """It is known to have no files."""
     writers: list[str] = []
     """The names of running containers that can write to it, and are no tasks."""
+    task_mounts: dict[str, str] = {}
+    """For an anonymous volume: by the ID of each running task that mounts it, its path in the container."""
     path: str = ""
     """For a directory, its name without symbolic links. For a volume with the option `bind`, its device."""
 
@@ -126,7 +128,7 @@ class Query(Record, frozen=True, kw_only=True):
     restore: RestoreOrder | None = None
     backup: BackupOrder | None = None
     paths: list[str] = []
-    """List those of these paths that have data, in place of volumes."""
+    """List those of these paths that have data, in place of volumes. Release 0.10.0 gives them the size 0."""
     subdirectories: list[str] = []
     """List those of these directories within volumes that have files, in place of volumes: `VOLUME/PATH`."""
     images: list[str] = []

@@ -93,6 +93,8 @@ class SwarmVolume(Api, kw_only=True):
     """For a directory, its name without symbolic links. For a volume with the option `bind`, its device."""
     named_by: list[str] = []
     """The services that mount a volume of this name, and have not started on any node yet."""
+    anonymous_mounts: dict[str, str] = {}
+    """For an anonymous volume: by each slot whose running task mounts it, its path in the container."""
     stack: str = ""
     """The stack that has created it."""
     project: str = ""

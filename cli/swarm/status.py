@@ -10,7 +10,7 @@ from typing import Final
 from api.client.client import Client
 from api.client.responses import decode
 from api.errors import ShoalError
-from api.rules.wording.commits import describe_mixture, format_commits
+from api.rules.wording.commits import describe_mixtures, format_commits
 from api.types.httpproxy import WAIT_S, CertificateReport, NamedRouteReport, RouteReport
 from api.types.overview import FAULT, Problem, ProblemEntry, flatten_problems
 from api.types.servicestatus import HomeReport, ServiceReport, WaitReport
@@ -21,8 +21,7 @@ from cli.parser import SERVICE, STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
 from cli.swarm.common.services import services_of_stack
-from cli.swarm.site import protection
-from cli.swarm.site.backup import warn_about
+from cli.swarm.site.backup import describe_last_backup, warn_about
 
 NOTE_MAX: Final = 90
 """Characters of a reason in the table; the details of a service have all of it."""
@@ -65,7 +64,7 @@ def main(words: Sequence[str]) -> str:
     if args.json:
         return output.as_json(reports if stack else content)
     if stack or name is None:
-        output.warn(*describe_mixtures(reports))
+        output.warn(*describe_mixtures(reports).values())
     return format_table(reports) if stack or name is None else format_details(reports[0])
 
 
@@ -125,7 +124,7 @@ def _note_protection(client: Client) -> None:
         report = client.get("/swarm/site", SiteReport)
     except ShoalError:  # the rest of the status matters most during an outage
         return
-    if last := protection.last_backup(report, time.time_ns()):
+    if last := describe_last_backup(report, time.time_ns()):
         output.note(last)
     warn_about(report)
 
@@ -140,15 +139,6 @@ def format_table(reports: Sequence[ServiceReport]) -> str:
     columns = [[title, *(make_printable(cell(report)) for report in reports)] for title, cell in COLUMNS]
     columns = [column for column in columns if any(column[1:])]
     return output.format_narrow_table(list(zip(*columns, strict=True)), _MOVABLE)
-
-
-def describe_mixtures(reports: Sequence[ServiceReport]) -> list[str]:
-    """A sentence for each stack whose services run different commits."""
-    stacks: dict[str, dict[str, list[str]]] = {}
-    for report in reports:
-        if not report.mode.endswith("job") or report.schedule is not None:  # no rollback changes a migration
-            stacks.setdefault(report.stack, {})[report.name] = report.commits
-    return list(filter(None, (describe_mixture(stack, commits) for stack, commits in sorted(stacks.items()))))
 
 
 def _canary_cell(report: ServiceReport) -> str:

@@ -21,7 +21,7 @@ _READS = (
     f"services(/{_REF}(/logs)?)?",
     f"nodes(/{_REF})?",
     f"tasks(/{_REF}(/logs)?)?",
-    "swarm/(status|timeline|rates|logs|logs/search|alerts)",
+    "swarm/(status|timeline|rates|logs|logs/search|alerts|site)",
     "audit",
     f"swarm/stacks/{_REF}/(revisions|value-names)",
     "secrets",

@@ -53,7 +53,7 @@ class UiBackend:
         """
         Args:
             path: the unix socket of the daemon that is shown.
-            cli_user: see `stackcli.run_docker_stack`.
+            cli_user: see `stackcli.run_shoal`.
         """
         self.sessions = Sessions(time.monotonic)
         self._api = AsyncClient(path)
@@ -167,14 +167,14 @@ class UiBackend:
         if what.verb == "remove":
             await self._stacks.remove(what.name, user, what.services)
             return []
-        return await self._stacks.deploy(what.name, StackFile(file=what.file), user, what.confirmed)
+        return await self._stacks.deploy(what.name, StackFile(file=what.file), user, what.confirmed, starts=what.starts)
 
     async def _plan_stack(self, what: wire.ChangeStack) -> object:
         if what.verb == "plan-stop":
             return await self._stacks.plan_stop(what.name)
         if what.verb == "plan-remove":
             return await self._stacks.plan_removal(what.name)
-        plan = await self._stacks.plan(what.name, StackFile(file=what.file))
+        plan = await self._stacks.plan(what.name, StackFile(file=what.file), starts=what.starts)
         return plan if what.with_digest else plan.lines
 
     def _find_session(self, secret: str, host: str) -> Session:

@@ -2,7 +2,8 @@
 
 Each line is a JSON object. Lines of `GET /swarm/picture` are passed on unchanged. An event becomes `{"Event": …}`,
 and `{"Past": […]}` has this host's earlier events. `{"Alone": …}` says why there is no overview of a swarm: the host is
-in no swarm, or is no manager. `{"Lost": …}` says that the daemon does not answer.
+in no swarm, or is no manager. `{"Lost": …}` says that the daemon does not answer. `{"Status": …}` has the
+`StatusWarnings`.
 """
 
 import asyncio
@@ -13,11 +14,16 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import msgspec
 
 from api.client.aio import AsyncClient, iter_body
-from api.errors import Unavailable
+from api.errors import ShoalError, Unavailable
 from api.types.container import TASK_ID_LABEL
+from daemon.ui.statuswarnings import fetch_warnings
 
 AGAIN_S = 1.0
 """Pause between two attempts to reach the daemon."""
+WARNINGS_S = 3.0
+WARNINGS_REST = 20
+"""The pause between two requests for the warnings is at least this many times their duration, for large swarms."""
+WARNINGS_MAX_S = 60.0
 PAST_MAX = 200
 EVENTS = {
     "type": ["container", "image", "volume", "network", "service", "node", "secret", "config", "daemon"],
@@ -42,6 +48,7 @@ async def stream_feed(api: AsyncClient, send: Send) -> None:
 
     async with asyncio.TaskGroup() as group:
         group.create_task(_stream_overview(api, send_whole))
+        group.create_task(_stream_warnings(api, send_whole))
         group.create_task(_stream_events(api, send_whole))
         group.create_task(_past_events(api, send_whole))
 
@@ -64,6 +71,21 @@ async def _stream_overview(api: AsyncClient, send: Send) -> None:
             await send(state)
             reported = state
         await asyncio.sleep(AGAIN_S)
+
+
+async def _stream_warnings(api: AsyncClient, send: Send) -> None:
+    reported = b""
+    while True:
+        began = time.monotonic()
+        try:
+            line = msgspec.json.encode({"Status": await fetch_warnings(api)}) + b"\n"
+        except ShoalError:  # the overview says why there is no manager or no leader
+            await asyncio.sleep(WARNINGS_S)
+            continue
+        if line != reported:
+            await send(line)
+            reported = line
+        await asyncio.sleep(min(max(WARNINGS_S, WARNINGS_REST * (time.monotonic() - began)), WARNINGS_MAX_S))
 
 
 async def _stream_events(api: AsyncClient, send: Send) -> None:

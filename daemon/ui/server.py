@@ -54,6 +54,7 @@ class StackBody(Api):
     with_digest: bool = False
     confirmed: str | None = None
     services: list[str] | None = None
+    starts: bool = False
 
 
 class RollbackBody(Api):
@@ -164,7 +165,9 @@ class UiServer:
         _check_header(request)
         wanted = await read_json(request, StackBody)
         name, verb = request.match_info["name"], request.match_info["verb"]
-        what = wire.ChangeStack(name, verb, wanted.file, wanted.with_digest, wanted.confirmed, wanted.services)
+        what = wire.ChangeStack(
+            name, verb, wanted.file, wanted.with_digest, wanted.confirmed, wanted.services, wanted.starts
+        )
         return await self._relay_response(request, what)
 
     async def _serve_revision(self, request: web.Request) -> web.StreamResponse:

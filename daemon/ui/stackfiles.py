@@ -53,12 +53,12 @@ def check_storable(stack: str, text: str) -> None:
     if len(stack) > length_max:
         raise InvalidArgument(
             f"the name of a stack may have at most {length_max} characters here, because it is part of the name of "
-            "the config that stores the compose file: shorten it, or use docker stack deploy"
+            "the config that stores the compose file: shorten it, or use shoal deploy"
         )
     if len(text.encode()) >= DATA_BYTES["config"]:
         raise InvalidArgument(
             f"the compose file must be smaller than {DATA_BYTES['config']} bytes here, because a config stores it: "
-            "shorten it, or use docker stack deploy"
+            "shorten it, or use shoal deploy"
         )
 
 

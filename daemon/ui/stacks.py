@@ -1,7 +1,6 @@
 """Stacks of the swarm: deploying them from compose files, rolling them back, stopping and removing them.
 
 The commands of `shoal` run as subprocesses, so that the web UI has the same checks as the command line.
-Without Compose, `docker stack deploy` reads a file, but never for a stack of `shoal deploy`.
 """
 
 import asyncio
@@ -17,17 +16,13 @@ from urllib.parse import quote
 import msgspec
 
 from api.client.aio import AsyncClient
-from api.client.client import Client
-from api.client.stackcli import FILE, has_compose, run_docker_stack, run_shoal
-from api.client.stackplan import dry_run, evaluate, format_plan
-from api.client.target import Target
+from api.client.stackcli import FILE, has_compose, run_shoal
 from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable, Upstream
 from api.rules.stacks import confirmedplan, revisiondiff
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
 from api.types.stacks import ONE_OFF_LABEL, StackHistory
 from api.types.swarm_views import ServiceView
-from api.types.volumelocations import LOCATION_LABEL
 from base.offload import Pool
 from daemon.ui import handchanges, stackfiles
 from daemon.ui.advice import adapt_to_pasted_file
@@ -36,7 +31,7 @@ COMMANDS_MAX = 8
 """Plans, deployments, rollbacks and removals that run at the same time."""
 DEPLOY = ("deploy", f"--file={FILE}", "--prune", "--no-build", "--no-project-mounts")
 """The web UI builds no images, and the project's directory is a temporary one."""
-WITHOUT_COMPOSE = "Docker Compose 2 is not installed for all users of this host"
+INSTALL_COMPOSE = "Install it (Debian 13: sudo apt install docker-compose), and reload this page"
 SERVICE_ROLLBACK = ". To undo the update of a service now, run docker service rollback SERVICE"
 
 
@@ -46,8 +41,6 @@ class StackFile(Api):
     file: str = ""
     failed: str = ""
     """In the response: the file of a later deployment that has failed."""
-    fallback: str = ""
-    """In the response: why `docker stack deploy` reads the file; empty if `shoal deploy` does."""
     refusal: str = ""
     """In the response: why the web UI cannot deploy this stack."""
 
@@ -72,7 +65,7 @@ class Stacks:
     """Of the daemon at `socket`."""
 
     def __init__(self, socket: str, api: AsyncClient, user: int | None = None) -> None:
-        """`user`: see `stackcli.run_docker_stack`."""
+        """`user`: see `stackcli.run_shoal`."""
         self._user = user
         self._socket = Path(socket)
         self._api = api
@@ -82,31 +75,25 @@ class Stacks:
 
     async def read_file(self, name: str) -> StackFile:
         """The compose files of the latest deployments from the web UI; empty if there was none."""
-        found = StackFile(
+        return StackFile(
             file=await stackfiles.read_file(self._api, name, stackfiles.DEPLOYED),
             failed=await stackfiles.read_file(self._api, name, stackfiles.FAILED),
+            refusal=await self._find_refusal(name),
         )
-        try:
-            found.fallback = await self._fallback_reason(name)
-        except Conflict as error:
-            found.refusal = error.message
-        return found
 
-    async def _fallback_reason(self, name: str) -> str:
-        """Why `shoal deploy` cannot run; empty if it can. Raises Conflict if no other command may take its place."""
+    async def _find_refusal(self, name: str) -> str:
+        """Why `shoal deploy` cannot run; empty if it can."""
         if not re.fullmatch("[a-z0-9][a-z0-9_-]*", name):
-            return "Compose allows no capital letters or dots in a name"
+            return f"Compose allows no capital letters or dots in a stack's name, so {name} cannot be deployed here"
         if await self._probes.run(has_compose, self._socket, self._user):
             return ""
-        history = await self._fetch_history(name, specs=True)
-        # The labels stay when a user clears the history, and the history when a user removes the services.
-        if history.revisions or any(LOCATION_LABEL in spec.labels for spec in history.present):
-            raise Conflict(
-                f"{name} was deployed with shoal deploy, which cannot run here: {WITHOUT_COMPOSE}. Install it "
-                "(Debian 13: sudo apt install docker-compose), or run shoal deploy in the project's directory. "
-                "docker stack deploy would not keep services with their data"
-            )
-        return WITHOUT_COMPOSE
+        place = "on the computer that runs shoal open" if self._user is None else "for all users of the daemon's host"
+        return f"A deployment needs the docker CLI with Docker Compose 2 or later {place}. {INSTALL_COMPOSE}"
+
+    async def _require_deployable(self, name: str, text: str) -> None:
+        stackfiles.check_storable(name, text)
+        if refusal := await self._find_refusal(name):
+            raise Conflict(refusal)
 
     async def _fetch_history(self, name: str, *, specs: bool = False) -> StackHistory:
         return await self._api.call("GET", f"swarm/stacks/{name}/revisions", StackHistory, query=f"specs={int(specs)}")
@@ -130,47 +117,43 @@ class Stacks:
     async def list_rejections(self, name: str) -> list[handchanges.Rejection]:
         return handchanges.list_rejections(await self._fetch_history(name, specs=True))
 
-    async def plan(self, name: str, wanted: StackFile) -> Plan:
+    async def plan(self, name: str, wanted: StackFile, *, starts: bool = False) -> Plan:
         """Raises as `deploy`."""
-        stackfiles.check_storable(name, wanted.file)
-        if fallback := await self._fallback_reason(name):
-            changes = await self._run_in_thread(partial(self._plan_deployment, name, wanted.file))
-            shown = [_fallback_warning(fallback), *(changes or ["nothing would change"])]
-            return Plan(lines=shown, digest=confirmedplan.digest_plan(changes))
+        await self._require_deployable(name, wanted.file)
         try:
-            return await self._dry_run([*DEPLOY, name], wanted.file)
+            return await self._dry_run([*DEPLOY, name], wanted.file, starts=starts)
         except InvalidArgument as error:
             raise InvalidArgument(adapt_to_pasted_file(error.message)) from error
 
-    async def _dry_run(self, words: Sequence[str], text: str = "") -> Plan:
-        *shown, digest = await self._run_shoal([*words, "--dry-run"], text, plan="")
+    async def _dry_run(self, words: Sequence[str], text: str = "", *, starts: bool = False) -> Plan:
+        *shown, digest = await self._run_shoal([*words, "--dry-run"], text, plan="", starts=starts)
         return Plan(lines=shown, digest=digest)
 
-    def _plan_deployment(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
-        with Client(Target(f"unix://{self._socket}")) as client:
-            changes = dry_run(client, ["--prune", "-c", "-", name], text, self._user, cancelled)
-            return list(format_plan(changes, evaluate(client, changes)))
+    async def deploy(
+        self, name: str, wanted: StackFile, author: str = "", confirmed: str | None = None, *, starts: bool = False
+    ) -> list[str]:
+        """Services that are no longer in the file are removed. Returns the output.
 
-    async def deploy(self, name: str, wanted: StackFile, author: str = "", confirmed: str | None = None) -> list[str]:
-        """Services that are no longer in the file are removed. Returns the output. `author` goes into the history.
-        `confirmed`: the digest of the only plan that may be carried out.
+        Args:
+            author: goes into the history.
+            confirmed: the digest of the only plan that may be carried out.
+            starts: the stack may be stopped. It gets the file first, so that its former version does not run again.
 
-        Raises InvalidArgument for a file that cannot be stored, or with the CLI's error message; Unavailable if too
-        many commands are running, or if this one does not finish; Conflict as `_fallback_reason`, or if another
-        command changes a service meanwhile.
+        Raises InvalidArgument for a file that cannot be stored, or with the command's error message; Unavailable if
+        too many commands are running, or if this one does not finish; Conflict if `shoal deploy` cannot run.
         """
-        stackfiles.check_storable(name, wanted.file)
-        if is_fallback := bool(await self._fallback_reason(name)):
-            await self._require_plan(name, wanted.file, confirmed)
-        output = []
+        await self._require_deployable(name, wanted.file)
+        begun = threading.Event()
         try:
-            if is_fallback:
-                await self._run_in_thread(partial(self._deploy_with_docker, name, wanted.file))
-            else:
-                output = await self._run_shoal([*DEPLOY, name], wanted.file, author, confirmed)
+            words = [*DEPLOY, name]
+            output = await self._run_shoal(words, wanted.file, author, confirmed, starts=starts, on_begun=begun.set)
+            if starts:
+                output += await self.start(name, author)
         except ShoalError:
-            with contextlib.suppress(ShoalError):  # the browser keeps a file that is not stored
-                await self._save_failed_file(name, wanted.file)
+            # A refused file has changed nothing, so it must not take the place of the live one.
+            if begun.is_set():
+                with contextlib.suppress(ShoalError):  # the browser keeps a file that is not stored
+                    await stackfiles.save_file(self._api, name, stackfiles.FAILED, wanted.file)
             raise
         try:
             await stackfiles.save_file(self._api, name, stackfiles.DEPLOYED, wanted.file)
@@ -179,30 +162,6 @@ class Stacks:
                 f"the stack is deployed, but its compose file could not be stored: {error.message}"
             ) from error
         return output
-
-    def _deploy_with_docker(self, name: str, text: str, cancelled: threading.Event) -> None:
-        """Raises Conflict. It is not repeated: that could run a job twice, or overwrite another user's change."""
-        try:
-            run_docker_stack(self._socket, ["deploy", "--prune", "-c", "-", name], text, self._user, cancelled)
-        except InvalidArgument as error:
-            if "update out of sequence" not in error.message:
-                raise
-            raise Conflict(
-                f"a service of {name} was changed during the deployment, which may have updated only some services. "
-                f"Deploy again to see what remains\n{error.message}"
-            ) from error
-
-    async def _require_plan(self, name: str, text: str, confirmed: str | None) -> None:
-        """docker stack deploy takes no lock, so this is the latest possible check. Raises Conflict."""
-        if confirmed is not None:
-            plan = await self._run_in_thread(partial(self._plan_deployment, name, text))
-            confirmedplan.require(confirmed, plan, name)
-
-    async def _save_failed_file(self, name: str, text: str) -> None:
-        """Not for a stack that has never come to exist: no page would lead to its config."""
-        history = await self._fetch_history(name, specs=True)
-        if history.revisions or history.present:
-            await stackfiles.save_file(self._api, name, stackfiles.FAILED, text)
 
     async def plan_rollback(self, name: str, revision: int) -> Plan:
         """`revision`: 0 undoes the last change, also one by hand. Raises as `roll_back`."""
@@ -266,12 +225,23 @@ class Stacks:
                     raise
 
     async def _run_shoal(
-        self, words: Sequence[str], text: str = "", author: str = "", plan: str | None = None
+        self,
+        words: Sequence[str],
+        text: str = "",
+        author: str = "",
+        plan: str | None = None,
+        *,
+        starts: bool = False,
+        on_begun: Callable[[], None] = lambda: None,
     ) -> list[str]:
         if plan is not None and not re.fullmatch("[0-9a-f]{0,64}", plan):  # it becomes a variable of the command
             raise InvalidArgument("invalid Confirmed: it must be the Digest of a plan")
-        author = "web UI: " + "".join(filter(str.isprintable, author[:64]))
-        return await self._run_in_thread(partial(run_shoal, self._socket, words, text, author, plan, self._user))
+        variables = {"LOGNAME": "web UI: " + "".join(filter(str.isprintable, author[:64]))}
+        if plan is not None:
+            variables[confirmedplan.VARIABLE] = plan
+        if starts:
+            variables[confirmedplan.STARTS_VARIABLE] = "1"
+        return await self._run_in_thread(partial(run_shoal, self._socket, words, text, variables, self._user, on_begun))
 
     async def close(self) -> None:
         """Wait until the commands of cancelled calls have exited."""
@@ -300,7 +270,3 @@ def _digest_of(services: Sequence[str]) -> str:
 
 def _filter_by_stack(name: str) -> str:
     return "filters=" + quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}"]}))
-
-
-def _fallback_warning(fallback: str) -> str:
-    return f"warning: docker stack deploy reads this file, and does not keep services with their data: {fallback}"

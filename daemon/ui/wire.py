@@ -41,7 +41,7 @@ class ReadStack(msgspec.Struct, tag="ReadStack"):
 class ChangeStack(msgspec.Struct, tag="ChangeStack"):
     """`verb`: deploy, stop, start or remove; plan, plan-stop or plan-remove. `with_digest`: the response to plan is a
     `Plan`, not only its lines. `confirmed`: for deploy, `Plan.digest`. `services`: for stop and remove,
-    `ServicesPlan.services`."""
+    `ServicesPlan.services`. `starts`: for plan and deploy, a stopped stack is started with the file."""
 
     name: str
     verb: str
@@ -49,6 +49,7 @@ class ChangeStack(msgspec.Struct, tag="ChangeStack"):
     with_digest: bool = False
     confirmed: str | None = None
     services: list[str] | None = None
+    starts: bool = False
 
 
 class ReadRevision(msgspec.Struct, tag="ReadRevision"):

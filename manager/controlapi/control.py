@@ -236,9 +236,9 @@ class Control:
             )
         )
 
-    async def promote_service(self, ref: str) -> None:
+    async def promote_service(self, ref: str, version: int = 0) -> None:
         """Let the spec of a waiting canary go to all tasks. Raises Conflict if none waits."""
-        await self._leader.execute(ops.PromoteService(ref=ref))
+        await self._leader.execute(ops.PromoteService(ref=ref, version=version))
 
     async def set_stopped(self, ref: str, *, is_stopped: bool) -> None:
         await self._leader.execute(ops.SetStopped(ref=ref, is_stopped=is_stopped))

@@ -144,7 +144,10 @@ class Mutations:
 
     async def promote_service(self, operation: ops.PromoteService) -> None:
         def change(batch: Batch) -> None:
-            batch.put(revisions.promote_canary(batch.view, find_service(batch.view, operation.ref)))
+            service = find_service(batch.view, operation.ref)
+            if operation.version:
+                _check_service_version(service, operation.version)
+            batch.put(revisions.promote_canary(batch.view, service))
 
         await self._update_store(change)
 

@@ -38,10 +38,17 @@ def with_deployments(view: View, problems: Iterable[Problem], silent: Collection
 
 
 def _has_lost_node(view: View, revision: StackRevision, silent: Collection[str]) -> bool:
-    """Whether a task of the stack is on a lost node, or waits for one. That may break any of its services, and a
-    rollback would not help."""
+    """Whether a task of the stack is on a lost or drained node, or waits for one. That may break any of its services,
+    and a rollback would not help."""
     services = [service for service in view.all(Service) if service.spec.labels.get(STACK_LABEL) == revision.stack]
     tasks = [task for service in services for task in view.tasks_of_service(service.id)]
+    for task in tasks:
+        node = view.get(Node, task.node_id or task.home)
+        if node is None or node.spec.availability != "drain":
+            continue
+        # A task that a drain has stopped may have no successor that names the node.
+        if task.desired_state <= TaskState.RUNNING or node.meta.updated_at >= revision.time:
+            return True
     for node_id in {task.node_id or task.home for task in tasks if task.desired_state <= TaskState.RUNNING} - {""}:
         node = view.get(Node, node_id)
         if node is None:

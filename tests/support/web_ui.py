@@ -58,6 +58,7 @@ def swarm_of_one() -> Iterator[Api]:
     with running() as found:
         api = found.at("1.44")
         api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+        api.ok("DELETE", "/swarm/site")  # otherwise every page warns that the site has no backup
         api.ok("POST", "/images/busybox/tag", repo="busybox", tag="1.35")
         yield api
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from api.types.mountsharing import bound_device
 from api.types.volumepeers import FILE, Query, QueryResult, Snapshot, VolumeInfo
 from worker.engine.files import pathcalls
 from worker.engine.volumes.pruning import is_plain_directory
-from worker.volumes import directories
+from worker.volumes import directories, filesystems
 from worker.volumes.backups import Backups
 from worker.volumes.copies import TEMPORARY, Copies
 from worker.volumes.local import LocalVolumes, container_name, empty_directories
@@ -24,9 +24,19 @@ SIZES_S = 5.0
 """Volumes that are not measured by then are listed without a size."""
 
 
-async def _describe_path(path: str, real: str) -> VolumeInfo:
+async def _describe_path(path: str, real: str, size: int) -> VolumeInfo:
     is_file = await pathcalls.run(path, Path(real).is_file)
-    return VolumeInfo(name=path, driver=FILE if is_file else "bind", path=real)
+    return VolumeInfo(name=path, driver=FILE if is_file else "bind", path=real, size=size)
+
+
+async def _measure_paths(real_paths: Mapping[str, str]) -> dict[str, int]:
+    """The allocated bytes of those that are measured within `SIZES_S`."""
+    sizes = {}
+    with suppress(TimeoutError):
+        async with asyncio.timeout(SIZES_S):
+            for path, real in real_paths.items():
+                sizes[path] = await filesystems.used_bytes(Path(real))
+    return sizes
 
 
 class NodeVolumes:
@@ -70,7 +80,9 @@ class NodeVolumes:
                 return QueryResult(images=[image for image in query.images if self._has_image(image)])
             if query.paths:
                 filled = await directories.with_data(query.paths)
-                return QueryResult(volumes=[await _describe_path(path, real) for path, real in filled.items()])
+                sizes = await _measure_paths(filled) if query.sizes else {}
+                described = [await _describe_path(path, real, sizes.get(path, 0)) for path, real in filled.items()]
+                return QueryResult(volumes=described)
             if query.subdirectories:
                 return QueryResult(volumes=await self._filled_subdirectories(query.subdirectories))
             if query.repository is None:
@@ -104,11 +116,13 @@ class NodeVolumes:
         data = {record.name: self.local.store.data(record.name) for record in records if is_plain_directory(record)}
         empty = await asyncio.to_thread(empty_directories, data)
         writers: dict[str | None, list[str]] = {}
+        task_mounts: dict[str | None, dict[str, str]] = {}
         for user in await self.local.list_users([record.name for record in records if record.holders]):
-            if TASK_ID_LABEL not in user.labels:
-                for mount in user.mounts:
-                    if mount.rw:
-                        writers.setdefault(mount.name, []).append(container_name(user))
+            for mount in user.mounts:
+                if TASK_ID_LABEL in user.labels:
+                    task_mounts.setdefault(mount.name, {})[user.labels[TASK_ID_LABEL]] = mount.destination
+                elif mount.rw:
+                    writers.setdefault(mount.name, []).append(container_name(user))
         return [
             VolumeInfo(
                 name=record.name,
@@ -118,6 +132,7 @@ class NodeVolumes:
                 empty=record.name in empty,
                 containers=len(record.holders),
                 writers=writers.get(record.name, []),
+                task_mounts=task_mounts.get(record.name, {}) if record.anonymous else {},
                 path=bound_device(record.options) if record.driver == "local" else "",
             )
             for record in records

@@ -3,11 +3,22 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from api.types.servicestatus import ServiceReport
+
 NAMES_MAX: Final = 5
 
 
 def format_commits(commits: Iterable[str]) -> str:
     return ", ".join(commit or "unknown" for commit in commits)
+
+
+def describe_mixtures(reports: Iterable[ServiceReport]) -> dict[str, str]:
+    """By stack, a sentence if its services run different commits."""
+    stacks: dict[str, dict[str, list[str]]] = {}
+    for report in reports:
+        if not report.mode.endswith("job") or report.schedule is not None:  # no rollback changes a migration
+            stacks.setdefault(report.stack, {})[report.name] = report.commits
+    return {stack: text for stack, commits in sorted(stacks.items()) if (text := describe_mixture(stack, commits))}
 
 
 def describe_mixture(stack: str, commits: Mapping[str, Sequence[str]]) -> str:

@@ -211,7 +211,8 @@ FIELDS: Final[dict[str, Fields]] = {
     "site.StopBackup": Fields("Slot Stopped Pending Snapshot", Error=mask_error),
     "site.SiteReport": Fields(
         "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held "
-        "Unchecked MissingData PendingData EarlierData StopBackups RemovedServices Directories IsDeclined",
+        "Unchecked MissingData PendingData EarlierData StopBackups RemovedServices Directories IsDeclined "
+        "FailedData",
         BuildError=mask_error,
         DataError=mask_error,
         Waiting=mask_error,
@@ -427,7 +428,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=mask_error),
     "volumeviews.SwarmVolume": Fields(
         "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Owners Path"
-        " NamedBy Stack Project CopyOf Snapshot Standby Transfer MoveTargets",
+        " NamedBy AnonymousMounts Stack Project CopyOf Snapshot Standby Transfer MoveTargets",
         Status=mask_error,
     ),
     "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=mask_error),

@@ -203,7 +203,8 @@ def routes(backend: ClusterBackend, networks: ServiceNetworks, images: ImagePinn
         return empty_response(200)
 
     async def promote(request: web.Request) -> web.StreamResponse:
-        await backend.control().promote_service(request.match_info["id"])
+        version = required_version(request) if "version" in request.query else 0
+        await backend.control().promote_service(request.match_info["id"], version)
         return empty_response(200)
 
     async def set_stopped(request: web.Request, *, is_stopped: bool) -> web.StreamResponse:

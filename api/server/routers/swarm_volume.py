@@ -24,6 +24,7 @@ from api.types.volumeviews import (
 
 class SwarmVolumeBackend(Protocol):
     async def list_volumes(self, service: str, *, sizes: bool) -> SwarmVolumes: ...
+    async def measure_paths(self, listed: SwarmVolumes) -> None: ...
 
     async def list_directories(self, body: PathsBody) -> SwarmVolumes: ...
 
@@ -58,10 +59,11 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
     """The routes of this area. The backend is loaded with the first request."""
 
     async def volumes(request: web.Request) -> web.StreamResponse:
-        return reply(
-            request,
-            await (await backend()).list_volumes(query_text(request, "service"), sizes=query_flag(request, "size")),
-        )
+        api = await backend()
+        listed = await api.list_volumes(query_text(request, "service"), sizes=query_flag(request, "size"))
+        if query_flag(request, "pathSizes"):
+            await api.measure_paths(listed)
+        return reply(request, listed)
 
     async def directories(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).list_directories(await read_json(request, PathsBody)))

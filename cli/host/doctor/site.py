@@ -2,13 +2,14 @@
 
 from collections.abc import Iterator
 
+from api.rules.wording import protection
 from api.types.site import SiteReport
 from cli.host.doctor.findings import Finding, ok, warning
-from cli.swarm.site import protection
+from cli.swarm.site.backup import describe_last_backup
 
 
 def diagnose(report: SiteReport, now: int) -> Iterator[Finding]:
-    if last := protection.last_backup(report, now):
+    if last := describe_last_backup(report, now):
         yield ok("backup", last)
-    for what, hint in protection.find_warnings(report):
+    for what, hint, _ in protection.find_warnings(report):
         yield warning("backup", what, hint)

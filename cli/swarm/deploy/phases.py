@@ -1,5 +1,6 @@
 """The phases of `shoal deploy` from the Compose file to the plan: read, check, build and plan."""
 
+import os
 import socket
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import Conflict
 from api.rules.labels import accesscontrol
+from api.rules.stacks import confirmedplan
 from api.types.labels import SCHEDULE
 from api.types.network import Network
 from api.types.stacks import Origin, RevisionBody, SetVariable, StackHistory
@@ -107,7 +109,8 @@ class FilePhases:
         client, info = self._client, self._info
         with client.read_ahead([partial(services_of, client, name), partial(versioning_of, client, info, name)]):
             self._before_build = current = services_of(client, name)
-            if current and all(service.is_stopped for service in current.values()):
+            is_stopped = current and all(service.is_stopped for service in current.values())
+            if is_stopped and confirmedplan.STARTS_VARIABLE not in os.environ:
                 raise Conflict(f"nothing was deployed, because {name} is stopped. Run shoal start {name} first")
             workstation = describe_workstation(client, self._project, info, name, current, history, self._options)
         stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._options)

@@ -6,6 +6,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
+from api.rules.wording import protection
 from api.types.site import (
     BUILD_HINT,
     CHECK_HINT,
@@ -25,7 +26,6 @@ from cli.progress import show_elapsed_time
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.times import format_age
-from cli.swarm.site import protection
 from cli.swarm.site.files import content_of, create_key, refuse_backed_up_key
 
 POLL_S: Final = 0.3
@@ -35,8 +35,13 @@ def report_of(client: Client) -> SiteReport:
     return call_with_retries(lambda: client.get("/swarm/site", SiteReport))
 
 
+def describe_last_backup(report: SiteReport, now: int) -> str:
+    """Empty if there is none."""
+    return f"the last backup of the site is {format_age(report.time, now)} old" if report.time else ""
+
+
 def warn_about(report: SiteReport) -> None:
-    output.warn(*(f"{what}. Hint: {hint}" for what, hint in protection.find_warnings(report)))
+    output.warn(*(f"{what}. Hint: {hint}" for what, hint, _ in protection.find_warnings(report)))
 
 
 def show_status(client: Client, args: argparse.Namespace) -> str:

@@ -53,7 +53,7 @@ def merge_entries(entries: Iterable[TimelineEntry]) -> list[TimelineEntry]:
             others.setdefault(entry.key, entry)
             continue
         same = problems.setdefault(entry.action, [])
-        if same and entry.time_ns - same[-1].last_seen_ns < SAME_PROBLEM_NS:
+        if same and _continues(same[-1], entry):
             both = (same[-1], entry)
             latest = max(both, key=lambda entry: (entry.ongoing, entry.last_seen_ns))
             severity = FAULT if any(entry.severity == FAULT for entry in both) else latest.severity
@@ -62,6 +62,13 @@ def merge_entries(entries: Iterable[TimelineEntry]) -> list[TimelineEntry]:
             same.append(entry)
     merged = [*others.values(), *(entry for same in problems.values() for entry in same)]
     return sorted(merged, key=lambda entry: (entry.time_ns, entry.key), reverse=True)
+
+
+def _continues(earlier: TimelineEntry, entry: TimelineEntry) -> bool:
+    """After its end, a problem in other words is another one. Otherwise its text would get the earlier one's time."""
+    gap_ns = entry.time_ns - earlier.last_seen_ns
+    has_same_words = (entry.text, entry.reason) == (earlier.text, earlier.reason)
+    return gap_ns <= 0 or (gap_ns < SAME_PROBLEM_NS and (earlier.ongoing or has_same_words))
 
 
 def _merge_service_records(same: Sequence[ServiceRecord], *, removed: bool) -> ServiceHistory:

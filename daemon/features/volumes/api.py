@@ -120,6 +120,23 @@ class VolumeApi:
             rows = [row for row in rows if any(name in (slot, slot.rpartition(".")[0]) for slot in row.slots)]
         return SwarmVolumes(volumes=rows, warnings=warnings)
 
+    async def measure_paths(self, listed: SwarmVolumes) -> None:
+        """Fill in the sizes of the hosts' directories and files. Each node measures only its own."""
+        if (view := await self._store_view()) is None:
+            return
+        by_node: dict[str, dict[str, SwarmVolume]] = {}
+        for row in listed.volumes:
+            if row.path.startswith("/") and row.size < 0:
+                by_node.setdefault(row.node_id, {})[row.path] = row
+
+        async def measure(node_id: str, rows: dict[str, SwarmVolume]) -> None:
+            inventories, _ = await self._fetch_inventories(view, [node_id], Query(paths=list(rows), sizes=True))
+            for info in inventories.get(node_id, ()):
+                if info.name in rows and info.size > 0:
+                    rows[info.name].size = info.size
+
+        await asyncio.gather(*(measure(node_id, rows) for node_id, rows in by_node.items()))
+
     async def list_directories(self, body: PathsBody) -> SwarmVolumes:
         """A row for each node on which a path has data."""
         if not 0 < len(body.paths) <= PATHS_MAX or not all(path[:1] == "/" and "\0" not in path for path in body.paths):

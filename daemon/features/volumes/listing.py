@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from api.rules.volumes.volumenames import is_bind_name, is_standby_copy_name, old_copy_name
 from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 from api.types.labelstate import BackupStatus
-from api.types.objects import Node, Service
+from api.types.objects import Node, Service, Task
 from api.types.volumeidentity import COPY_OF_LABEL, SNAPSHOT_LABEL
 from api.types.volumelocations import NODE_IS
 from api.types.volumepeers import Snapshot, VolumeInfo
@@ -50,6 +50,7 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
             empty=volume.empty,
             writers=volume.writers,
             path=volume.path,
+            anonymous_mounts=_list_anonymous_mounts(view, volume),
             stack=volume.labels.get(STACK_LABEL, ""),
             project=volume.labels.get(COMPOSE_PROJECT_LABEL, ""),
             copy_of=volume.labels.get(COPY_OF_LABEL, ""),
@@ -116,6 +117,15 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
         for old, name in old_copies(volume_set):
             row(old.node_id, name).status = _describe_old_copy(old)
     return sorted(rows.values(), key=lambda entry: (not entry.slots, entry.name, entry.node))
+
+
+def _list_anonymous_mounts(view: View, volume: VolumeInfo) -> dict[str, str]:
+    mounts = {}
+    for task_id, target in volume.task_mounts.items():
+        task = view.get(Task, task_id)
+        if task is not None and (service := view.get(Service, task.service_id)) is not None:
+            mounts[f"{service.spec.name}.{task.slot}" if task.slot else service.spec.name] = target
+    return mounts
 
 
 def old_copies(volume_set: VolumeSet) -> Iterator[tuple[OldCopy, str]]:

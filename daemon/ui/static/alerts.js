@@ -10,7 +10,11 @@ const REFRESH_MS = 5000;
 const DURATIONS = { 3600: "1 hour", 14400: "4 hours", 43200: "12 hours", 86400: "1 day", 604800: "7 days" };
 
 export function alerts({ model, readOnly }) {
-  const [receivers, faults, silences] = [el("div"), el("div", { click: clicked }), el("div", { click: clicked })];
+  const [receivers, faults, silences] = [
+    el("div"),
+    el("div", { click: clicked, tabindex: -1 }),
+    el("div", { click: clicked, tabindex: -1 }),
+  ];
   const sent = timeline({ kind: "alert" });
   const target = el("input", {
     type: "text",
@@ -58,8 +62,11 @@ export function alerts({ model, readOnly }) {
 
   function clicked({ target: button }) {
     const { silenced, ended } = button.dataset;
+    if (!silenced && !ended) return;
+    // The button is about to go. Without it, the keyboard would have to begin at the header again.
+    (silenced ? faults : silences).focus({ preventScroll: true });
     if (silenced) doing(button, () => silence({ Target: silenced, Seconds: 3600 }));
-    if (ended) doing(button, () => remove("swarm/alerts/silences", { target: ended }).then(poll.now));
+    else doing(button, () => remove("swarm/alerts/silences", { target: ended }).then(poll.now));
   }
 
   function faultRow(fault) {

@@ -1,7 +1,7 @@
 // One container of this host.
 
 import { change, get } from "./api.js";
-import { sure } from "./dialogs.js";
+import { confirmed } from "./dialogs.js";
 import { el, facts, fill, section } from "./dom.js";
 import { image } from "./format.js";
 import { doing } from "./forms.js";
@@ -71,17 +71,25 @@ export function container(context, id) {
 
   function verb(word, found) {
     const [label, asks] = [word[0].toUpperCase() + word.slice(1), word !== "start"];
+    const name = found.Name.slice(1);
     const button = el(
       "button",
       {
         type: "button",
         click: () =>
-          doing(button, async () => {
-            if (asks && !(await sure(`${label} ${found.Name.slice(1)}`, describeStop(found), label))) return false;
-            await change(`containers/${id}/${word}`);
-            await load();
-            return true;
-          }),
+          doing(button, () =>
+            confirmed(name, {
+              async read() {
+                const now = await get(`containers/${id}/json`);
+                return { shown: [now.Id, now.State.StartedAt], now };
+              },
+              ask: ({ now }, sure) => !asks || sure(`${label} ${name}`, describeStop(now), label),
+              async act({ now }) {
+                await change(`containers/${now.Id}/${word}`);
+                await load();
+              },
+            }),
+          ),
       },
       asks ? `${label}…` : label,
     );

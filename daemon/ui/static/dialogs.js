@@ -5,7 +5,7 @@ import { el } from "./dom.js";
 import { doing } from "./forms.js";
 
 /** Returns whether the user agrees. The focus begins on Cancel, so that a second Enter does no harm. Escape cancels. */
-export function sure(title, lines, verb) {
+function sure(title, lines, verb) {
   return new Promise((answer) => {
     const close = () => {
       answer(dialog.returnValue === "yes");
@@ -28,6 +28,21 @@ export function sure(title, lines, verb) {
   });
 }
 
+/** The only way to a question. An action applies to the state that its dialog showed, or is refused.
+ * - `read()` returns the present state. Its part `shown` must be the same before and after the question.
+ * - `ask(state, sure)` returns whether the user agrees.
+ * - `act(state)` gets the second reading, so that it can name a version against a change in the last moment.
+ * Returns false if the user declines, and otherwise what `act` returns. */
+export async function confirmed(name, { read, ask, act }) {
+  const before = await read();
+  const shown = JSON.stringify(before.shown);
+  if (!(await ask(before, sure))) return false;
+  const now = await read();
+  if (JSON.stringify(now.shown) !== shown)
+    throw new Error(`Nothing was changed: ${name} has changed since the dialog was opened. Try again.`);
+  return act(now);
+}
+
 /** What an action affects. The keyboard can scroll a long list. */
 export const affected = (label, lines) =>
   el(
@@ -36,14 +51,20 @@ export const affected = (label, lines) =>
     lines.map((line) => el("li", null, line)),
   );
 
-/** A button that removes an object after a question. `then` follows. Its key keeps `fill` from reusing it for another object. */
-export function removing(name, path, then, { words = "This cannot be undone.", values = {} } = {}) {
-  async function ask() {
-    if (!(await sure(`Remove ${name}`, el("p", null, words), "Remove"))) return false;
-    await remove(path, values);
-    await then();
-    return true;
-  }
+/** A button that removes an object after a question. `then` follows. Its key keeps `fill` from reusing it for another object.
+ * The button outlasts changes of its row, so `describe()` reads the object anew. It returns the dialog's `words`, and
+ * whatever else must stay the same. */
+export function removing(name, path, then, { describe = () => ({}), values = {} } = {}) {
+  const ask = () =>
+    confirmed(name, {
+      read: async () => ({ shown: await describe() }),
+      ask: ({ shown }, sure) =>
+        sure(`Remove ${name}`, el("p", null, shown.words ?? "This cannot be undone."), "Remove"),
+      async act() {
+        await remove(path, values);
+        await then();
+      },
+    });
   const button = el(
     "button",
     { type: "button", "data-key": path, "aria-label": `Remove ${name}…`, click: () => doing(button, ask) },

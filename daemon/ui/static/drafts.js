@@ -11,7 +11,8 @@ function load() {
   }
 }
 
-/** `name` and `text`, by the stack's name; that of a new stack is empty. `isCopy`: it is the file of a new stack. */
+/** `name` and `text`, by the stack's name; that of a new stack is empty. `isCopy`: it is the file of a new stack.
+ * `isSent`: its deployment has begun, and its result is not known. */
 const drafts = new Map(load());
 
 export const draftOf = (stack) => drafts.get(stack);

@@ -16,6 +16,9 @@ export function tell(text, tone = "bad") {
   document.body.append(told);
 }
 
+/** Words about an action belong to the page on which it was tried. */
+export const dismissTold = () => told?.remove();
+
 /** Run `work` for a button, which can't be pressed meanwhile. It returns false if it has not succeeded, and shows that itself. */
 export async function doing(button, work) {
   const focused = document.activeElement === button;
@@ -34,41 +37,41 @@ export async function doing(button, work) {
   }
 }
 
-const shown = new WeakMap();
+/** By field, the last value that the page has put into it, or that the user has saved. */
+const bases = new WeakMap();
+
+/** The text that the user has edited. */
+export const baseOf = (input) => bases.get(input) ?? input.defaultValue ?? input.options[0].value;
 
 /** Show the present value in a field, unless the user has typed another, whether the field still has the focus or not.
     The user may also have typed before the first value came. */
 export function present(input, value) {
-  const before = shown.get(input) ?? input.defaultValue ?? input.value;
-  if (input.value === before) input.value = value;
-  shown.set(input, String(value));
+  if (input.value !== baseOf(input) && input.value !== String(value)) return;
+  input.value = value;
+  bases.set(input, String(value));
 }
 
-export function field(name, input, verb, work) {
+/** `work()` returns false if nothing was saved. `refresh()` presents the stored value. */
+export function field(name, input, verb, work, refresh) {
   const button = el("button", null, verb);
+  async function save() {
+    const result = await work();
+    // A choice that was cancelled would look like the present state. Typed text stays, for another attempt.
+    if (result !== false || input instanceof HTMLSelectElement) {
+      bases.set(input, input.value);
+      await refresh();
+    }
+    return result;
+  }
   return el(
     "form",
     {
       submit: (event) => {
         event.preventDefault();
-        doing(button, async () => {
-          const result = await work();
-          if (result !== false) shown.set(input, input.value); // the next news may replace what was typed
-          return result;
-        });
+        doing(button, save);
       },
     },
     el("label", null, el("span", null, name), input),
     button,
   );
-}
-
-/** Labels from lines of `name=value`. */
-export function labelsOf(text) {
-  const pairs = text
-    .split("\n")
-    .map((line) => line.trim())
-    .filter(Boolean)
-    .map((line) => line.split(/=(.*)/s));
-  return Object.fromEntries(pairs.map(([name, value]) => [name.trim(), value ?? ""]));
 }

@@ -12,7 +12,7 @@ export function drawLinks({ model, reader }, title) {
     ["#/", "Swarm"],
     ...(reader ? [] : [["#/alerts", "Alerts"]]),
     ["#/history", "History"],
-    ["#/volumes", "Volumes"],
+    ["#/volumes", "Data"],
   ];
   nav.replaceChildren(
     ...[...(model.alone === null ? ofSwarm : []), ["#/host", "This host"]].map(([href, text]) =>

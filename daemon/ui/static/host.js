@@ -121,7 +121,7 @@ export function host({ model, readOnly, reader }) {
           reader ? "" : bytes(each.SizeRw ?? 0),
           gone(named(each), `containers/${each.Id}`, true, {
             values: { force: "true" },
-            words: describeRemoval(each),
+            describe: anew("Containers", "Id", each, (now) => ({ words: describeRemoval(now) })),
           }),
         ]),
         { empty: "No containers." },
@@ -139,6 +139,10 @@ export function host({ model, readOnly, reader }) {
           each.Containers > 0 ? plural(each.Containers, "container") : "nobody",
           gone(each.RepoTags?.[0] ?? each.Id.slice(7, 19), `images/${each.Id}`, !(each.Containers > 0), {
             values: { force: "true" },
+            describe: anew("Images", "Id", each, ({ RepoTags, Containers }) => ({
+              words: `${RepoTags?.length ? `Its tags are removed with it: ${RepoTags.toSorted().join(", ")}. ` : ""}This cannot be undone.`,
+              Containers,
+            })),
           }),
         ]),
         { empty: "No images." },
@@ -155,7 +159,10 @@ export function host({ model, readOnly, reader }) {
           reader ? "" : bytes(Math.max(0, each.UsageData?.Size ?? 0)),
           usersOf(each).join(", ") || "nobody",
           gone(each.Name, `volumes/${each.Name}`, !usersOf(each).length, {
-            words: `Its data (${bytes(Math.max(0, each.UsageData?.Size ?? 0))}) will be deleted. This cannot be undone.`,
+            describe: anew("Volumes", "Name", each, ({ UsageData, CreatedAt }) => ({
+              words: `Its data (${bytes(Math.max(0, UsageData?.Size ?? 0))}) will be deleted. This cannot be undone.`,
+              CreatedAt,
+            })),
           }),
         ]),
         { empty: "No volumes." },
@@ -181,6 +188,13 @@ export function host({ model, readOnly, reader }) {
     );
     return known;
   }
+
+  /** For `removing`: what `describe` says of this object of the host now. */
+  const anew = (kind, key, object, describe) => async () => {
+    const now = (await load())[kind].find((each) => each[key] === object[key]);
+    if (!now) throw new Error("It no longer exists.");
+    return describe(now);
+  };
 
   const gone = (name, path, possible, options) => (readOnly || !possible ? "" : removing(name, path, load, options));
 

@@ -40,11 +40,5 @@ export function logPane() {
       words = wanted;
       for (const row of element.children) row.hidden = lines.has(row) && !matches(lines.get(row).text, words);
     },
-    text: () =>
-      [...element.children]
-        .filter((row) => !row.hidden && lines.has(row))
-        .map((row) => lines.get(row))
-        .map(({ stamp, who, text }) => `${[stamp, who, text].filter(Boolean).join(" ")}\n`)
-        .join(""),
   };
 }

@@ -1,22 +1,23 @@
 // Where the log viewer gets its lines (logtext.js). A source has:
-// - `earlier(words, signal)`: the last `lines` that match, and `notes` on those that are missing;
+// - `earlier(words, signal, most)`: the last `lines` that match, and `notes` on those that are missing;
 // - `follow(signal)`, unless nothing runs: yields the same for the last lines, and then for new ones;
 // - `hasEnded(signal)`, with `follow`: whether no more lines can come.
 
 import { get, objects, pieces } from "./api.js";
-import { Frames, Joiner, matches, millisecondsOf, patternOf, stamped, visibleText } from "./logtext.js";
+import { Frames, isLastPart, Joiner, matches, millisecondsOf, patternOf, stamped, visibleText } from "./logtext.js";
 import { shortName } from "./stackstate.js";
 
 export const LINES_MAX = 2000;
 const FEED_WAIT_MS = 100;
 const [TAIL_OF_STACK, TAIL_MIN, TAIL_MAX] = [1000, 20, 200];
 
-const lastOf = (lines) => lines.sort((one, other) => one.time - other.time).slice(-LINES_MAX);
+const lastOf = (lines, most) => lines.sort((one, other) => one.time - other.time).slice(-most);
 
 /** What the nodes have of present and removed tasks. `selection`: for `GET /swarm/logs/search`. */
 export function keptLog(selection, nameOf = (task, node) => `${task}@${node}`) {
-  async function earlier(words, signal) {
-    const limit = words ? { grep: patternOf(words) } : { tail: selection.task ? LINES_MAX : TAIL_MAX };
+  async function earlier(words, signal, most = LINES_MAX) {
+    const tail = most === Infinity ? {} : { tail: selection.task ? most : TAIL_MAX };
+    const limit = words ? { grep: patternOf(words) } : tail;
     let lines = [];
     const notes = [];
     for await (const messages of objects("/api/swarm/logs/search", { ...selection, ...limit }, signal)) {
@@ -26,9 +27,9 @@ export function keptLog(selection, nameOf = (task, node) => `${task}@${node}`) {
         for (const { Time, Text, Stderr } of Lines)
           lines.push({ stamp: Time, time: millisecondsOf(Time), task, who, text: Text, stderr: Stderr });
       }
-      if (lines.length > 2 * LINES_MAX) lines = lastOf(lines);
+      if (lines.length > 2 * most) lines = lastOf(lines, most);
     }
-    return { lines: lastOf(lines), notes };
+    return { lines: lastOf(lines, most), notes };
   }
   return { earlier };
 }
@@ -43,11 +44,9 @@ export function servicesLog(model, ids, selection, stack = "") {
     const who = nameOf(`${serviceName(ServiceID)}${slot ? `.${slot}` : ""}`, model.nodes.get(NodeID)?.Name ?? "?");
     return Lines.flatMap(({ Time, Data, Stderr: stderr }) => {
       const [stream, time] = [`${task} ${stderr}`, Time / 1e6];
-      const text = joiner.decode(
-        stream,
-        Uint8Array.from(atob(Data), (letter) => letter.charCodeAt(0)),
-      );
-      return joiner.take(stream, { stamp: new Date(time).toISOString(), time, task, who, text, stderr });
+      const data = Uint8Array.from(atob(Data), (letter) => letter.charCodeAt(0));
+      const part = { stamp: new Date(time).toISOString(), time, task, who, text: joiner.decode(stream, data), stderr };
+      return joiner.take(stream, part, isLastPart(data));
     });
   }
 
@@ -111,10 +110,11 @@ export function taskLog(model, { ID: task, NodeID: node = "", Spec }) {
 /** A container of this host, as its inspection has it. The engine cannot search, so the page reads the whole log for that. */
 export function containerLog({ Id: id, Config: { Tty: tty } }) {
   const path = `containers/${id}`;
-  async function earlier(words, signal) {
-    let found = [];
+  async function earlier(words, signal, most = LINES_MAX) {
+    const found = [];
     for await (const { lines } of readEntries(path, { tty }, {}, signal)) {
-      found = [...found, ...lines.filter((line) => matches(visibleText(line.text), words))].slice(-LINES_MAX);
+      for (const line of lines) if (matches(visibleText(line.text), words)) found.push(line);
+      found.splice(0, found.length - most);
     }
     return { lines: found, notes: [] };
   }

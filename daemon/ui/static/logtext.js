@@ -53,6 +53,10 @@ export class Frames {
   }
 }
 
+/** The engine logs a long line in parts of 16 KiB, less a character that would be divided. So a shorter part is the end
+ * of its line, with a newline or without. */
+export const isLastPart = (bytes) => bytes.length < 16 * 1024 - 4;
+
 /** Joins the parts in which a long line is logged. */
 export class Joiner {
   #begun = new Map();
@@ -65,11 +69,11 @@ export class Joiner {
   }
 
   /** The line that this part completes, if any, in a list. */
-  take(stream, part) {
+  take(stream, part, isLast = false) {
     const first = this.#begun.get(stream);
     const line = first ? { ...first, text: first.text + part.text } : part;
     this.#begun.delete(stream);
-    if (line.text.endsWith("\n") || line.text.length >= LINE_CHARACTERS_MAX) return [line];
+    if (isLast || line.text.endsWith("\n") || line.text.length >= LINE_CHARACTERS_MAX) return [line];
     this.#begun.set(stream, line);
     return [];
   }

@@ -2,6 +2,7 @@
 
 import { el } from "./dom.js";
 import { plural } from "./format.js";
+import { doing } from "./forms.js";
 import { logPane } from "./logpane.js";
 import { LINES_MAX } from "./logsources.js";
 import { matches, visibleText } from "./logtext.js";
@@ -33,11 +34,18 @@ export function logViewer(name, controls = null) {
     },
   });
 
-  function download() {
-    const link = el("a", {
-      href: URL.createObjectURL(new Blob([pane.text()], { type: "text/plain" })),
-      download: `${name}.log`,
-    });
+  const saving = el("button", { type: "button", click: () => doing(saving, download) }, "Download");
+
+  /** All lines that match the search, not only those on the screen. */
+  async function download() {
+    if (!source) return;
+    const { lines, notes } = await source.earlier(search.value.trim(), undefined, Infinity);
+    const rows = visible(lines).map(({ stamp, who, text }) => [stamp, who, text].filter(Boolean).join(" "));
+    const file = new Blob(
+      [...notes, ...rows].map((row) => `${row}\n`),
+      { type: "text/plain" },
+    );
+    const link = el("a", { href: URL.createObjectURL(file), download: `${name}.log` });
     link.click();
     URL.revokeObjectURL(link.href);
   }
@@ -101,13 +109,7 @@ export function logViewer(name, controls = null) {
   }
 
   return {
-    element: el(
-      "div",
-      null,
-      el("div.row", null, controls, search, el("button", { type: "button", click: download }, "Download")),
-      state,
-      pane.element,
-    ),
+    element: el("div", null, el("div.row", null, controls, search, saving), state, pane.element),
     show(next) {
       source = next;
       pane.clear();

@@ -4,6 +4,7 @@ import { askLeader, get, leader, objects, openSession, overdue, Refused, session
 import { el, section } from "./dom.js";
 import { listDrafts } from "./drafts.js";
 import { seconds } from "./format.js";
+import { dismissTold } from "./forms.js";
 import { clearHeader, drawConnection, drawLinks } from "./header.js";
 import { Model, nothing } from "./model.js";
 import { polled } from "./polling.js";
@@ -118,6 +119,7 @@ function addressChanged() {
   // A login link differs from this page's address only by its fragment, so the browser loads nothing for it.
   if (keyInAddress()) location.reload();
   else if (view) {
+    dismissTold();
     show();
     content.focus({ preventScroll: true });
     scrollTo(0, 0);

@@ -30,6 +30,7 @@ export class Model {
     this.whole = false;
     this.leader = null;
     this.isLeaderSilent = false; // not from the feed: see api.js
+    this.status = null; // what `shoal status` adds to the managers' problems, once it is known
     this.clear();
   }
 
@@ -59,6 +60,7 @@ export class Model {
   take(message) {
     if (message.Event) return this.log.take(message.Event);
     if (message.Past) return this.log.takePast(message.Past);
+    if (message.Status) this.status = message.Status;
     if ("Lost" in message) this.lost = message.Lost;
     if ("Alone" in message) {
       this.clear();
@@ -326,6 +328,17 @@ export class Model {
   /** What a person should know first: what the managers find wrong, then what is on its way. */
   troubles() {
     const found = this.problems.map(readProblem);
+    // One problem stands for all failed backups of the site, unless a service has its own.
+    const failed = (this.status?.FailedData ?? [])
+      .map((slot) => slot.replace(/\.\d+$/, ""))
+      .filter((name) => !this.wrong.some((each) => each.Name === name && each.Key.startsWith("backup/")));
+    const ofSite =
+      found.find(({ key }) => key === "site-backup/data") ?? found.find(({ key }) => key === "site-backup");
+    if (ofSite) ofSite.services = failed;
+    for (const { About: about, What: what, Cure: cure, Services: services } of this.status?.Warnings ?? []) {
+      const text = about === "backup" ? what[0].toUpperCase() + what.slice(1) : what;
+      found.push({ tone: "warn", about, text, cure, services, href: about === "backup" ? "#/volumes" : null });
+    }
     const told = new Set(this.wrong.map((trouble) => trouble.ID));
     for (const service of this.services.values()) {
       if (told.has(service.ID)) continue;
@@ -385,6 +398,8 @@ export function updateOf({ UpdateState: state, UpdateDone: done, UpdateOf: of, C
 }
 
 function readProblem({
+  Key: key,
+  About: about,
   Kind: kind,
   ID: id,
   What: text,
@@ -397,13 +412,15 @@ function readProblem({
 }) {
   return {
     tone: Severity === "warning" ? "warn" : "bad",
+    key,
+    about,
     text,
     why,
     cure,
     id,
     since,
     revision,
-    href: kind ? `#/${kind}/${id}` : null,
+    href: kind ? `#/${kind}/${id}` : about === "backup" ? "#/volumes" : null,
     consequences: Consequences.map((each) => ({ ...readProblem(each), cure: "", since: "" })),
   };
 }

@@ -112,7 +112,7 @@ export function node({ model, readOnly }, id) {
       const row = model.nodes.get(id);
       if (!row) {
         if (!model.whole) return;
-        fill(head, el("h1", null, "This node was removed"));
+        fill(head, el("h1", null, "The swarm has no such node"));
         charts?.close();
         for (const each of element.children) each.hidden = each !== head && each !== past.element;
         return;

@@ -1,7 +1,9 @@
 // Commands that change a stack: their plan, the question, and their output.
 
-import { sure } from "./dialogs.js";
+import { get } from "./api.js";
+import { confirmed } from "./dialogs.js";
 import { el, fill } from "./dom.js";
+import { stackLink } from "./stackstate.js";
 
 /** By stack, the last command. A command outlasts the tab on which it began, so that its user can watch the logs. */
 const last = new Map();
@@ -23,11 +25,12 @@ export const dismiss = (stack) => report(stack, null);
 
 const reportFailure = (stack, text, error) => report(stack, { tone: "bad", text, lines: error.message.split("\n") });
 
-/** Call `run()`, and show the lines that it returns. Returns whether it has succeeded. */
-export async function carryOut(stack, [running, done, failed], run) {
+/** Call `run()`, and show the lines that it returns. Returns whether it has succeeded.
+ * `holds(services)`: whether the words of its success are still true of the stack. */
+export async function carryOut(stack, [running, done, failed], run, holds = null) {
   try {
     report(stack, { tone: "busy", text: running });
-    report(stack, { tone: "good", text: done, lines: await run() });
+    report(stack, { tone: "good", text: done, lines: await run(), holds });
     return true;
   } catch (error) {
     // The server carries a change to its end without the browser.
@@ -36,47 +39,78 @@ export async function carryOut(stack, [running, done, failed], run) {
   }
 }
 
-/** Show the lines of `plan()`, and after the user's consent call `run()` with that plan. Returns whether that has succeeded.
- * `needsChanges`: there is nothing to confirm if the plan is empty. `words`: for `carryOut`. */
-export async function planned(stack, { title, verb, note, plan, run, needsChanges = false, words }) {
-  const page = location.hash;
-  report(stack, { tone: "busy", text: "Making the plan…" });
-  const made = await plan().catch((error) => reportFailure(stack, words.at(-1), error));
-  if (!made) return false;
-  const lines = made.Lines.filter((line) => !line.startsWith("dry run:"));
-  if (needsChanges && lines.at(-1) === "nothing would change") {
-    report(stack, { tone: "good", text: "Nothing would change.", lines: lines.slice(0, -1) });
-    return false;
-  }
-  dismiss(stack);
-  if (location.hash !== page || !(await sure(title, [printed(lines), note && el("p", null, note)], verb))) return false;
-  return carryOut(stack, words, () => run(made));
+/** What a command's user must have seen of the services. Counts and scheduled runs change by themselves. */
+async function readServices(stack) {
+  const found = await get("services", { filters: JSON.stringify({ label: [`com.docker.stack.namespace=${stack}`] }) });
+  return found
+    .map(({ ID, Spec, StoppedAt }) => JSON.stringify([ID, Spec.TaskTemplate.ContainerSpec, Boolean(StoppedAt)]))
+    .sort();
 }
 
-/** The state or the output of the last command. `stack`: a name, or a function that returns it. */
-export function outcome(stack, changed = () => {}) {
+/** Show the lines of `plan()`, and after the user's consent call `run()` with that plan, which the command checks again
+ * under the stack's lock. Returns whether that has succeeded. `note`: a sentence, or a function that reads it.
+ * `needsChanges`: there is nothing to confirm if the plan is empty. `words`, `holds`: for `carryOut`. */
+export async function planned(stack, { title, verb, note, plan, run, needsChanges = false, words, holds }) {
+  const page = location.hash;
+  let made = null;
+  async function read() {
+    const sentence = typeof note === "function" ? await note() : note;
+    return { shown: [sentence, await readServices(stack)], sentence };
+  }
+  async function ask({ sentence }, sure) {
+    made = await plan();
+    const lines = made.Lines.filter((line) => !line.startsWith("dry run:"));
+    if (needsChanges && lines.at(-1) === "nothing would change") {
+      report(stack, { tone: "good", text: "Nothing would change.", lines: lines.slice(0, -1) });
+      return false;
+    }
+    dismiss(stack);
+    return location.hash === page && sure(title, [printed(lines), sentence && el("p", null, sentence)], verb);
+  }
+  report(stack, { tone: "busy", text: "Making the plan…" });
+  try {
+    return await confirmed(stack, { read, ask, act: () => carryOut(stack, words, () => run(made), holds) });
+  } catch (error) {
+    reportFailure(stack, words.at(-1), error);
+    return false;
+  }
+}
+
+/** The state or the output of the last command. `stack`: a name, or a function that returns it. `services()`: those
+ * of the stack, on its own page. Elsewhere, a failure links to that page if `exists()`. */
+export function outcome(stack, { changed = () => {}, services = null, exists = () => false } = {}) {
   const name = typeof stack === "function" ? stack : () => stack;
   const element = el("div", { role: "status", click: ({ target }) => target.matches("button") && dismiss(name()) });
   function draw() {
-    const { tone, text, lines } = last.get(name()) ?? {};
+    const { tone, text, lines, holds } = last.get(name()) ?? {};
     fill(
       element,
       tone &&
+        (!holds || !services || holds(services())) &&
         el(
           `div.note.outcome.${tone}`,
           null,
-          el("div.row", null, el("b", null, text), tone !== "busy" && el("button", { type: "button" }, "Dismiss")),
+          el(
+            "div.row",
+            null,
+            el("b", null, text),
+            tone === "bad" && exists() && el("a", { href: stackLink(name()) }, `Open the stack ${name()}`),
+            tone !== "busy" && el("button", { type: "button" }, "Dismiss"),
+          ),
           lines && printed(lines),
         ),
     );
+  }
+  function show() {
+    draw();
     requestAnimationFrame(() => element.querySelector("pre")?.scrollTo(0, 1e6)); // the result follows warnings and progress
   }
   function watcher() {
-    draw();
+    show();
     element.scrollIntoView({ block: "nearest" });
     changed();
   }
   watchers.add(watcher);
-  draw();
-  return { element, close: () => watchers.delete(watcher) };
+  show();
+  return { element, update: draw, close: () => watchers.delete(watcher) };
 }

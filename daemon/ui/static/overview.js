@@ -211,12 +211,14 @@ function verdict(model, troubles, waiting) {
   const drained = [...model.nodes.values()].filter((node) => node.Availability === "drain").length;
   const size = `${plural(model.nodes.size, "node")}${drained ? ` (${drained} drained)` : ""}, ${plural(model.services.size, "service")}, ${plural(running, "task")} running`;
   const waits = `${plural(waiting, "service waits", "services wait")} for a drained node`;
+  const progress = `${plural(busy, "service is", "services are")} in progress`;
   const [, tone, head] = [
     [bad, "bad", `${plural(bad, "thing needs", "things need")} attention${waiting ? `, and ${waits}` : ""}`],
     [model.isOutdated(), "gone", "State unknown"],
     [waiting, "warn", waits],
-    [warned, "warn", plural(warned, "warning")],
-    [busy, "busy", `${plural(busy, "service is", "services are")} in progress`],
+    [warned, "warn", `${plural(warned, "warning")}${busy ? `, and ${progress}` : ""}`],
+    [busy, "busy", progress],
+    [!model.status, "busy", "Checking…"],
     [true, "good", "No problems"],
   ].find(([applies]) => applies);
   return el(`p.verdict.${tone}`, null, el("b", null, head), " ", el("span", null, size));

@@ -1,7 +1,7 @@
 // The removal of what this host does not use. Each button says first what would go.
 
 import { change, get } from "./api.js";
-import { affected, sure } from "./dialogs.js";
+import { affected, confirmed } from "./dialogs.js";
 import { el } from "./dom.js";
 import { bytes, plural } from "./format.js";
 import { doing } from "./forms.js";
@@ -46,16 +46,21 @@ const KINDS = {
 /** `load`: shows the host's objects anew, and returns them. */
 export function pruning(model, kind, load) {
   const [name, preview] = KINDS[kind];
-  async function prune() {
-    const going = await preview(await load(), model);
+  async function ask({ shown: going }, sure) {
     const lines = going.length
       ? [el("p", null, `${plural(going.length, name)} would be removed:`), affected(kind, going)]
       : el("p", null, "Nothing would be removed.");
-    if (!(await sure(`Remove unused ${kind}`, lines, going.length ? "Remove" : "OK")) || !going.length) return false;
-    await change(`${kind}/prune`);
-    await load();
-    return true;
+    return (await sure(`Remove unused ${kind}`, lines, going.length ? "Remove" : "OK")) && going.length > 0;
   }
+  const prune = () =>
+    confirmed(`the list of unused ${kind}`, {
+      read: async () => ({ shown: (await preview(await load(), model)).toSorted() }),
+      ask,
+      async act() {
+        await change(`${kind}/prune`);
+        await load();
+      },
+    });
   const button = el(
     "button",
     { "aria-label": `Remove unused ${kind}…`, click: () => doing(button, prune) },

@@ -1,11 +1,10 @@
 // Asks the managers what further replicas would do to a service's data, as `shoal scale` does.
 
 import { change } from "./api.js";
-import { sure } from "./dialogs.js";
 import { el } from "./dom.js";
 
 /** Return whether to go on. A dialog takes the place of `--allow-empty-volumes`. Throws for what no flag allows. */
-export async function confirmScaling(spec, count) {
+export async function confirmScaling(spec, count, sure) {
   const refusals = await fetchRefusals(spec, count);
   if (!refusals.length) return true;
   const binding = refusals.find((refusal) => !refusal.Place);

@@ -1,9 +1,13 @@
 // What a terminal shows: characters on a grid, moved by the escape sequences that programs send. No elements here.
 
+import { Parser } from "./escapes.js";
+
 const PLAIN = "";
 const HISTORY_MAX = 1000;
 
 export class Screen {
+  #parser = new Parser();
+
   constructor(columns, rows) {
     [this.columns, this.rows] = [columns, rows];
     this.history = [];
@@ -12,7 +16,6 @@ export class Screen {
     [this.top, this.bottom] = [0, rows - 1];
     this.cursor = true;
     this.keys = "["; // what arrow keys begin with, after the escape
-    this.rest = "";
     this.answers = [];
     this.other = null; // the lines below a full-screen program
   }
@@ -36,21 +39,10 @@ export class Screen {
   }
 
   write(text) {
-    const data = this.rest + text;
-    this.rest = "";
-    const pattern =
-      /\x1b(?:\[([?>=]?)([\d;]*)([ -/]*)([@-~])|\][^\x07\x1b]*(?:\x07|\x1b\\)|[()][0-9A-B]|([78cDEHM=>]))|[\s\S]/gu;
-    for (const found of data.matchAll(pattern)) {
-      const [piece, mark, numbers, , command, single] = found;
-      if (piece === "\x1b") {
-        if (data.length - found.index < 64) {
-          // its end has not come yet
-          this.rest = data.slice(found.index);
-          return;
-        }
-      } else if (command) this.#command(mark, numbers.split(";").map(Number), command);
-      else if (single) this.#single(single);
-      else if (piece.length < 3) this.#put(piece);
+    for (const piece of this.#parser.take(text)) {
+      if (piece.command) this.#command(piece);
+      else if (piece.escape) this.#single(piece.escape);
+      else this.#put(piece.character);
     }
   }
 
@@ -113,7 +105,8 @@ export class Screen {
     for (let at = from; at < (to >= this.columns ? line.length : to); at++) line[at] = [" ", PLAIN];
   }
 
-  #command(mark, numbers, command) {
+  #command({ mark, parameters, command }) {
+    const numbers = parameters.map(([number]) => number);
     const [first] = numbers;
     const count = Math.min(first || 1, 1000);
     const line = this.lines[this.y];
@@ -195,7 +188,7 @@ export class Screen {
         if (first === 6) this.answers.push(`\x1b[${this.y + 1};${column + 1}R`);
         break;
       case "m":
-        for (const each of numbers) this.#paint(each);
+        this.#select(parameters);
         break;
       default: // programs can do without the rest
     }
@@ -209,6 +202,21 @@ export class Screen {
       this.other = on ? [this.lines, this.x, this.y] : null;
       [this.lines, this.x, this.y] = on ? [Array.from({ length: this.rows }, () => this.#blank()), 0, 0] : under;
       this.resize(this.columns, this.rows);
+    }
+  }
+
+  /** The arguments of a color follow 38, 48 or 58, after colons or as further parameters: 5 and an index, or 2 and RGB. */
+  #select(parameters) {
+    const rest = [...parameters];
+    while (rest.length) {
+      const [number, ...joined] = rest.shift();
+      if (![38, 48, 58].includes(number)) {
+        this.#paint(number);
+        continue;
+      }
+      const [kind, index] = joined.length ? joined : rest.splice(0, { 5: 2, 2: 4 }[rest[0]?.[0]] ?? 1).flat();
+      // The screen has only the eight basic colors.
+      if (number === 38) this.#paint(kind === 5 && index < 16 ? 30 + (index % 8) : 39);
     }
   }
 

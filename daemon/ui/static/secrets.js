@@ -5,7 +5,12 @@ import { removing } from "./dialogs.js";
 import { el, fill, section, table } from "./dom.js";
 import { before } from "./format.js";
 import { doing } from "./forms.js";
-import { spot } from "./polling.js";
+import { polled } from "./polling.js";
+
+const REFRESH_MS = 5000;
+const STACK = "com.docker.stack.namespace";
+/** The label of the versions that `shoal deploy` makes. */
+const VERSION_OF = "com.docker.stack.source";
 
 /** The names of the secrets for a service's backups and certificates, each also with the prefix of its stack. */
 function secretsNamedBy(labels) {
@@ -14,6 +19,18 @@ function secretsNamedBy(labels) {
     .map(([label, value]) => (label === "shoal.backup.secret" ? value : /^(?:secret|dns):(.+)/.exec(value)?.[1]))
     .filter(Boolean);
   return names.flatMap((name) => [name, `${labels["com.docker.stack.namespace"]}_${name}`]);
+}
+
+/** The managers keep a version while a revision of its stack names it. Its name ends with a hash, so no other text has it. */
+async function listNeededForRollbacks(unused, services) {
+  const stacks = new Set(services.map(({ Spec }) => Spec.Labels?.[STACK]));
+  const versions = unused.filter(({ Spec: { Labels = {} } }) => Labels[VERSION_OF] && stacks.has(Labels[STACK]));
+  const needed = [];
+  for (const [stack, own] of Map.groupBy(versions, ({ Spec }) => Spec.Labels[STACK])) {
+    const history = JSON.stringify(await get(`swarm/stacks/${encodeURIComponent(stack)}/revisions`, { specs: 1 }));
+    needed.push(...own.filter(({ Spec }) => history.includes(Spec.Name)));
+  }
+  return needed;
 }
 
 export function payloads({ readOnly }) {
@@ -29,7 +46,7 @@ export function payloads({ readOnly }) {
 
   async function load() {
     const [secrets, configs, services] = await Promise.all(["secrets", "configs", "services"].map((each) => get(each)));
-    const users = new Map();
+    const [users, earlier] = [new Map(), new Map()];
     for (const {
       Spec: {
         Name,
@@ -55,6 +72,14 @@ export function payloads({ readOnly }) {
           ...(users.get(ID) ?? []),
         ]);
     }
+    const unused = [...secrets, ...configs].filter(({ ID }) => !users.has(ID));
+    for (const { ID, Spec } of await listNeededForRollbacks(unused, services))
+      users.set(ID, [`the stack ${Spec.Labels[STACK]}, for a rollback`]);
+    for (const { Spec, PreviousSpec } of services) {
+      const { Secrets = [], Configs = [] } = PreviousSpec?.TaskTemplate.ContainerSpec ?? {};
+      for (const id of [...Secrets, ...Configs].map((used) => used.SecretID ?? used.ConfigID))
+        if (!users.has(id)) earlier.set(id, `nobody, but a rollback of ${Spec.Name} needs it`);
+    }
     const rows = [...secrets.map((each) => ["secret", each]), ...configs.map((each) => ["config", each])];
     fill(
       list,
@@ -65,7 +90,7 @@ export function payloads({ readOnly }) {
           Spec.Name,
           what,
           before(Date.parse(CreatedAt) / 1000),
-          users.get(ID)?.join(", ") ?? "nobody",
+          users.get(ID)?.join(", ") ?? earlier.get(ID) ?? "nobody",
           !readOnly && !users.has(ID) ? removing(Spec.Name, `${what}s/${ID}`, load) : "",
         ]),
         { empty: "No secrets or configs." },
@@ -89,10 +114,10 @@ export function payloads({ readOnly }) {
     el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Secrets and configs"),
     el("h1", null, "Secrets and configs"),
   );
-  spot(head, load);
+  const poll = polled(list, REFRESH_MS, load);
   return {
     title: "Secrets and configs",
-    close() {},
+    close: poll.close,
     update() {},
     element: el(
       "div.detail",

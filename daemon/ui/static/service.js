@@ -72,15 +72,15 @@ function removed(id) {
     fill(
       head,
       path(" / ", el("a", { href: "#/history" }, "History")),
-      record && el("h1", null, record.Name),
-      el("p.verdict.gone", { role: "status" }, el("b", null, "This service was removed")),
+      el("h1", null, record?.Name ?? id),
+      el("p.verdict.gone", { role: "status" }, el("b", null, record ? "This service was removed" : "No such service")),
     );
     fill(failures, failureFacts(record, false));
     if (!record || charts) return;
     charts = rates({ service: id });
     room.append(charts.element);
   });
-  fill(head, el("h1", null, "This service was removed"));
+  fill(head, el("p.quiet", null, "Loading…"));
   return {
     update() {},
     close: () => closeAll(output, past, charts),
@@ -97,7 +97,7 @@ function removed(id) {
 }
 
 function existing(context, id) {
-  const { model, readOnly } = context;
+  const { model, readOnly, reader } = context;
   const [head, tasks, failures, http, storage, about, changes] = Array.from({ length: 7 }, () => el("div"));
   const spec = el("pre.spec", { tabindex: 0 });
   let [record, volumes, rollback] = [null, null, null];
@@ -138,15 +138,19 @@ function existing(context, id) {
     fill(
       changes,
       table("What the last update changed", ["Setting", "Before", "Now"], rows, {
-        empty: undone
-          ? "The last update was rolled back. The timeline says what it had changed."
-          : "The service was never updated, or its last update changed nothing.",
+        empty: describeNoChanges(found, undone, reader),
       }),
+      reader && el("p.quiet", null, "Changes of hidden values, such as variables, are not listed for readers."),
     );
     spec.textContent = JSON.stringify(found.Spec, null, 2);
-    if (!volumes && template.ContainerSpec.Mounts?.some((mount) => mount.Type === "volume")) {
+    if (
+      !volumes &&
+      template.ContainerSpec.Mounts?.some(
+        (mount) => mount.Type === "volume" || (mount.Type === "bind" && !mount.ReadOnly),
+      )
+    ) {
       volumes = volumeList(context, { service: id });
-      storage.append(section("Volumes and backups", volumes.element));
+      storage.append(section("Data and backups", volumes.element));
     }
     routes.now();
     await loadRollback(undone);
@@ -296,6 +300,12 @@ function existing(context, id) {
       if (!asked || touched.all || touched.objects.has(id)) spot(head, load);
     },
   };
+}
+
+function describeNoChanges({ PreviousSpec }, undone, reader) {
+  if (undone) return "The last update was rolled back. The timeline says what it had changed.";
+  if (reader) return "No visible setting has changed.";
+  return PreviousSpec ? "The last update changed no setting." : "The service has no earlier version.";
 }
 
 /** The last change of the number of tasks by their use. */

@@ -2,17 +2,14 @@
 
 import { change, get, remove } from "./api.js";
 import { rollBack } from "./deployments.js";
-import { sure } from "./dialogs.js";
+import { confirmed } from "./dialogs.js";
 import { el, fill } from "./dom.js";
 import { image, plural } from "./format.js";
-import { doing, field, labelsOf, present } from "./forms.js";
+import { baseOf, doing, field, present } from "./forms.js";
+import { textOf, withEdit } from "./labels.js";
 import { confirmScaling } from "./scaling.js";
 import { changeTable, differences } from "./specdiff.js";
 import { isJob, stackLink } from "./stackstate.js";
-
-/** The labels that survive being written as lines. The editor leaves the others as they are. */
-const editable = (labels) =>
-  Object.entries(labels ?? {}).filter(([name, value]) => !/[\r\n=]|^\s|\s$|^$/.test(name) && !/[\r\n]|\s$/.test(value));
 
 const countOf = (spec) => spec.Mode.Replicated?.Replicas ?? 0;
 const paragraphs = (kind, texts) => texts.filter(Boolean).map((text) => el(kind, null, text));
@@ -45,9 +42,22 @@ export function serviceActions(model, id, changed) {
   const warnings = el("div");
   let hasPrevious = false;
 
+  /** The version also rises with the service's status, so the specs show whether a dialog still holds. The swarm itself
+   * counts `ForceUpdate` up for each scheduled run. */
+  function act(ask, send) {
+    async function read() {
+      const service = await get(path);
+      const { ForceUpdate: _, ...task } = service.Spec.TaskTemplate;
+      const { Spec, PreviousSpec = Spec } = service;
+      const shown = [{ ...Spec, TaskTemplate: task }, !model.services.get(id)?.Scheduled && PreviousSpec];
+      return { shown, Spec, PreviousSpec, version: service.Version.Index };
+    }
+    return confirmed(model.services.get(id)?.Name ?? "the service", { read, ask, act: send });
+  }
+
   /** Asks with the managers' plan, which `shoal plan` shows too. Only further tasks need no question. */
-  async function confirm(verb, before, after) {
-    if (!(await confirmScaling(before, countOf(after)))) return false;
+  async function confirm(sure, verb, before, after, { title = `${verb} ${before.Name}`, hasTable = true } = {}) {
+    if (!(await confirmScaling(before, countOf(after), sure))) return false;
     if (countOf(after) > countOf(before) && differences(before, after).length === 1 && verb === "Scale") return true;
     const [plan] = await change(
       "swarm/plan",
@@ -60,46 +70,55 @@ export function serviceActions(model, id, changed) {
       plan.Effect && `${plan.Effect[0].toUpperCase()}${plan.Effect.slice(1)}.`,
     ];
     return sure(
-      `${verb} ${before.Name}`,
+      title,
       [
         paragraphs("p", effects),
-        changeTable(before, after),
+        hasTable && changeTable(before, after),
         paragraphs("p.note", [plan.NoNode && `No node could run its tasks: ${plan.NoNode}`, ...(plan.Warnings ?? [])]),
       ],
       verb,
     );
   }
 
-  /** The version also rises with the service's status, so the spec shows whether the plan still holds. */
-  async function send(before, after, query = {}) {
-    const now = await get(path);
-    if (differences(before, now.Spec).length)
-      throw new Error(`Nothing was changed: ${before.Name} has changed since its plan was made. Try again.`);
-    const { Warnings } = (await change(`${path}/update`, { version: now.Version.Index, ...query }, after)) ?? {};
-    fill(warnings, paragraphs("p.note", Warnings ?? []));
-    await changed();
-    return true;
+  async function send(spec, query) {
+    const { Warnings } = (await change(`${path}/update`, query, spec)) ?? {};
+    const row = model.services.get(id);
+    const stopped = row?.Stopped && `Saved. ${row.Name} is stopped, and gets the change when it is started.`;
+    fill(warnings, paragraphs("p.note", [stopped, ...(Warnings ?? [])]));
   }
 
-  function forceUpdate(wanted) {
-    wanted.TaskTemplate.ForceUpdate = (wanted.TaskTemplate.ForceUpdate ?? 0) + 1;
+  function update(verb, edit, { query = {}, ...dialog } = {}) {
+    function edited(spec) {
+      const wanted = structuredClone(spec);
+      edit(wanted);
+      return wanted;
+    }
+    return act(
+      ({ Spec }, sure) => confirm(sure, verb, Spec, edited(Spec), dialog),
+      ({ Spec, version }) => send(edited(Spec), { version, ...query }),
+    );
   }
 
-  async function update(verb, edit, query = {}) {
-    const { Spec } = await get(path);
-    const wanted = structuredClone(Spec);
-    edit(wanted);
-    return (await confirm(verb, Spec, wanted)) && send(Spec, wanted, query);
+  async function replaceTasks() {
+    const row = model.services.get(id);
+    const [verb, title] = isJob(row) ? ["Run", `Run ${row.Name}`] : ["Replace", `Replace all tasks of ${row.Name}`];
+    const forceUpdate = ({ TaskTemplate: task }) => Object.assign(task, { ForceUpdate: (task.ForceUpdate ?? 0) + 1 });
+    return refreshed(await update(verb, forceUpdate, { query: { keepNodes: true }, title, hasTable: false }));
   }
+
+  const refreshed = (result) => result !== false && changed();
 
   /** A deployed service is rolled back with its stack, because alone it could return to data that another has taken
    * over, and its previous spec may differ only by a count or a restart. A canary ends only by its own rollback. */
   async function rollBackService() {
-    const { Spec, PreviousSpec = Spec } = await get(path);
+    const { Spec } = await get(path);
     const stack = Spec.Labels?.["com.docker.stack.namespace"];
     const isDeployed = stack && Spec.Labels["com.docker.stack.deployed-by"] && promoting.hidden;
     if (!isDeployed) {
-      return (await confirm("Roll back", Spec, PreviousSpec)) && send(Spec, Spec, { rollback: "previous" });
+      return act(
+        (now, sure) => confirm(sure, "Roll back", now.Spec, now.PreviousSpec),
+        (now) => send(now.Spec, { version: now.version, rollback: "previous" }),
+      ).then(refreshed);
     }
     const shown = new Promise((resolve) => addEventListener("hashchange", resolve, { once: true }));
     location.hash = stackLink(stack, "deployments");
@@ -107,17 +126,17 @@ export function serviceActions(model, id, changed) {
     return rollBack(stack);
   }
 
-  async function promote() {
-    const { Spec, PreviousSpec = Spec } = await get(path);
-    const lines = [
-      el("p", null, "All other tasks will be updated to the canary's version."),
-      changeTable(PreviousSpec, Spec),
-    ];
-    return (await sure(`Promote ${Spec.Name}`, lines, "Promote")) && change(`${path}/promote`);
+  function promote() {
+    const effect = el("p", null, "All other tasks will be updated to the canary's version.");
+    return act(
+      ({ Spec, PreviousSpec }, sure) =>
+        sure(`Promote ${Spec.Name}`, [effect, changeTable(PreviousSpec, Spec)], "Promote"),
+      ({ version }) => change(`${path}/promote`, { version }),
+    );
   }
 
-  async function removeService() {
-    const [{ Spec }, row] = [await get(path), model.services.get(id)];
+  function confirmRemoval({ Spec }, sure) {
+    const row = model.services.get(id);
     const data = (Spec.TaskTemplate.ContainerSpec.Mounts ?? [])
       .filter((mount) => mount.Type === "volume" && mount.Source)
       .map((mount) => mount.Source);
@@ -127,11 +146,14 @@ export function serviceActions(model, id, changed) {
       data.length > 0 && `These volumes stay, but get no further backups from it: ${data.join(", ")}.`,
       "Files that its containers have written outside named volumes and directories are lost.",
     ]);
-    if (!(await sure(`Remove ${Spec.Name}`, lines, "Remove"))) return false;
-    await remove(path);
-    location.hash = "#/";
-    return true;
+    return sure(`Remove ${Spec.Name}`, lines, "Remove");
   }
+
+  const removeService = () =>
+    act(confirmRemoval, async () => {
+      await remove(path);
+      location.hash = "#/";
+    });
 
   const enable = () => {
     back.disabled = !hasPrevious;
@@ -147,50 +169,40 @@ export function serviceActions(model, id, changed) {
     "Promote…",
   );
   const removal = el("button", { type: "button", click: () => doing(removal, removeService) }, "Remove…");
-  let restartVerb = "";
-  const anew = el("button", {
-    type: "button",
-    click: () => doing(anew, () => update(restartVerb, forceUpdate, { keepNodes: true })),
-  });
-  const scaling = field("Tasks", replicas, "Scale", () =>
-    update("Scale", (wanted) => {
-      wanted.Mode.Replicated.Replicas = Number(replicas.value);
-    }),
-  );
-  const updating = field("Image", picture, "Update…", () =>
-    update("Update", (wanted) => {
-      wanted.TaskTemplate.ContainerSpec.Image = picture.value.trim();
-    }),
-  );
+  const anew = el("button", { type: "button", click: () => doing(anew, replaceTasks) });
+
+  function scale() {
+    const count = Number(replicas.value);
+    return update("Scale", (wanted) => Object.assign(wanted.Mode.Replicated, { Replicas: count }));
+  }
+
+  function setImage() {
+    const name = picture.value.trim();
+    return update("Update", (wanted) => Object.assign(wanted.TaskTemplate.ContainerSpec, { Image: name }));
+  }
+
+  function saveLabels() {
+    const [before, after] = [baseOf(labels), labels.value];
+    return update("Update", (wanted) => Object.assign(wanted, { Labels: withEdit(wanted.Labels, before, after) }));
+  }
+
+  const scaling = field("Tasks", replicas, "Scale", scale, changed);
+  const updating = field("Image", picture, "Update…", setImage, changed);
 
   return {
     element: el("div", null, el("div.actions", null, scaling, updating, promoting, anew, back, removal), warnings),
-    labels: field("Labels of the service", labels, "Save labels…", () =>
-      update("Update", (wanted) => {
-        const shown = new Set(editable(wanted.Labels).map(([name]) => name));
-        wanted.Labels = {
-          ...Object.fromEntries(Object.entries(wanted.Labels ?? {}).filter(([name]) => !shown.has(name))),
-          ...labelsOf(labels.value),
-        };
-      }),
-    ),
+    labels: field("Labels of the service", labels, "Save labels…", saveLabels, changed),
     /** With the service's inspection. */
     show({ Spec, PreviousSpec }) {
       present(replicas, Spec.Mode.Replicated?.Replicas ?? "");
       present(picture, image(Spec.TaskTemplate.ContainerSpec.Image));
-      present(
-        labels,
-        editable(Spec.Labels)
-          .map(([name, value]) => `${name}=${value}`)
-          .join("\n"),
-      );
+      present(labels, textOf(Spec.Labels));
       scaling.hidden = !Spec.Mode.Replicated;
       hasPrevious = Boolean(PreviousSpec);
       enable();
     },
     /** With its row of the feed. */
     update(row) {
-      restartVerb = isJob(row) ? "Run" : "Restart";
       fill(anew, row.Scheduled ? "Run now…" : isJob(row) ? "Run again…" : "Replace all tasks…");
       removal.ariaLabel = `Remove ${row.Name}…`;
       promoting.hidden = !row.CanaryTasks;

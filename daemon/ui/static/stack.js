@@ -3,13 +3,14 @@
 import { get } from "./api.js";
 import { deployments, failureOf, rollBack } from "./deployments.js";
 import { el, fill } from "./dom.js";
+import { draftOf } from "./drafts.js";
 import { before, seconds } from "./format.js";
 import { doing } from "./forms.js";
 import { outcome } from "./operations.js";
 import { closeAll, polled } from "./polling.js";
 import { editor, settings } from "./stackeditor.js";
 import { stackLogs } from "./stacklogs.js";
-import { stackLink, stackState } from "./stackstate.js";
+import { isRolledBack, servicesOf, stackLink, stackState } from "./stackstate.js";
 import { stackStatus } from "./stackstatus.js";
 import { stopButtons } from "./stackstop.js";
 
@@ -43,7 +44,7 @@ export function stack(context, given = "", tab = "", detail = "") {
   const form = editor(context, "");
   return {
     title: "Stack",
-    update() {},
+    update: form.update,
     close: form.close,
     element: el("div.detail", null, el("div", null, path(), el("h1", null, "A new stack")), form.element),
   };
@@ -63,26 +64,40 @@ function existing(context, name, tab, detail) {
   );
   const stops = stopButtons(name);
   const explanation = el("div.failure");
-  let history = { Revisions: [] };
+  let [history, isLoaded] = [{ Revisions: [] }, false];
   const poll = polled(errors, HISTORY_MS, async (signal) => {
     history = await get(`swarm/stacks/${encodeURIComponent(name)}/revisions`, {}, signal);
+    isLoaded = true;
     fill(errors);
     draw();
     view.showHistory?.(history);
   });
-  const result = outcome(name, poll.now);
+  const result = outcome(name, { changed: poll.now, services: () => servicesOf(model, name) });
   const view = TABS[tab][1](context, name, detail);
 
   function draw() {
     const { services, troubles, tone, words, size } = stackState(model, name, history.Revisions.at(-1));
-    fill(verdict, el(`p.verdict.${tone}`, null, el("b", null, words), " ", el("span", null, size)));
+    const exists = services.length > 0 || history.Revisions.length > 0 || Boolean(history.Lock);
+    const isUnknown = !exists && isLoaded && model.whole && !model.isOutdated();
+    fill(
+      verdict,
+      el(`p.verdict.${tone}`, null, el("b", null, isUnknown ? "No such stack" : words), " ", el("span", null, size)),
+    );
+    // The file of a first deployment that was refused must stay in reach.
+    navigation.hidden = isUnknown && !draftOf(name);
+    view.element.hidden = navigation.hidden;
+    view.showExistence?.(exists);
+    result.update();
     stops.show(services);
     fill(notes, history.Lock && deploymentNote(model, services, history.Lock));
     const last = history.Revisions.at(-1);
     const isSuspect = last && troubles.some((trouble) => trouble.revision === last.Number);
     failed.hidden = Boolean(history.Lock) || !(UNFINISHED[last?.Result] || isSuspect);
     back.hidden =
-      !services.length || last?.Result === "reverted" || !history.Revisions.some((each) => !UNFINISHED[each.Result]);
+      !services.length ||
+      last?.Result === "reverted" ||
+      isRolledBack(last, services) ||
+      !history.Revisions.some((each) => !UNFINISHED[each.Result]);
     if (!failed.hidden) {
       const revision = `${last.Number} by ${last.User}, ${before(seconds(last.Time))}`;
       failure.textContent = UNFINISHED[last.Result]
@@ -95,6 +110,7 @@ function existing(context, name, tab, detail) {
   const tabs = Object.entries(TABS)
     .filter(([key]) => key !== "settings" || !reader)
     .map(([key, [text]]) => el("a", { href: stackLink(name, key), "aria-current": key === tab && "page" }, text));
+  const navigation = el("nav.tabs", { "aria-label": "Stack" }, tabs);
   return {
     title: `Stack ${name}`,
     element: el(
@@ -112,7 +128,7 @@ function existing(context, name, tab, detail) {
         errors,
         result.element,
       ),
-      el("nav.tabs", { "aria-label": "Stack" }, tabs),
+      navigation,
       view.element,
     ),
     update(touched) {

@@ -1,15 +1,19 @@
 // A stack's Compose file in an editor.
 
-import { changeStack, stackFile } from "./api.js";
-import { sure } from "./dialogs.js";
+import { changeStack, get, stackFile } from "./api.js";
+import { confirmed } from "./dialogs.js";
 import { el, fill, section } from "./dom.js";
 import { draftOf, forgetDrafts, keepDraft } from "./drafts.js";
 import { doing } from "./forms.js";
 import { outcome, planned } from "./operations.js";
-import { spot } from "./polling.js";
+import { closeAll, polled, spot } from "./polling.js";
 import { removal } from "./stackremoval.js";
 import { servicesOf, stackLink } from "./stackstate.js";
+import { isStarted } from "./stackstop.js";
 
+const SENT_MS = 2000;
+/** A command takes its lock a little after its start, and its file is stored a little after its end. */
+const IDLE_LOOKS = 5;
 const EXAMPLE = `services:
   web:
     image: nginx:alpine
@@ -34,7 +38,8 @@ export function editor({ model, readOnly }, known) {
   const [about, notes] = [el("div", null, el("p.quiet", null, "Loading…")), el("div")];
   const name = el("input", {
     required: true,
-    pattern: "[A-Za-z0-9][A-Za-z0-9_\\-]*",
+    pattern: "[a-z0-9][a-z0-9_\\-]*",
+    title: "Lowercase letters, digits, hyphens and underscores",
     value: draftOf(known)?.name ?? known,
     autocomplete: "off",
     input: edited,
@@ -50,6 +55,12 @@ export function editor({ model, readOnly }, known) {
   });
   file.value = draftOf(known)?.text ?? latest();
   const deploying = el("button.primary", null, "Deploy…");
+  const stopped = el(
+    "p.note",
+    { hidden: true },
+    "This stack is stopped, so it takes no deployment. You can start it with this file, and its former version does not run first.",
+  );
+  let [isWaiting, idleLooks, recorded] = [false, 0, ""]; // `recorded`: the new stack whose deployment has left a history
   const opening = el(
     "button",
     {
@@ -74,13 +85,38 @@ export function editor({ model, readOnly }, known) {
     !known && el("label", null, el("span", null, "Name"), name),
     notes,
     file,
-    !readOnly && deploying,
+    !readOnly && [stopped, deploying],
   );
-  const result = known ? null : outcome(() => name.value);
+  const result = known ? null : outcome(() => name.value, { exists: () => recorded === name.value });
+  const historyOf = (stack) => get(`swarm/stacks/${encodeURIComponent(stack)}/revisions`);
+
+  function isStopped() {
+    const services = servicesOf(model, name.value);
+    return services.length > 0 && services.every((service) => service.Stopped);
+  }
+
+  function update() {
+    stopped.hidden = !isStopped() || deploying.hidden;
+    fill(deploying, isStopped() ? "Start with this file…" : "Deploy…");
+  }
+
+  /** The page was loaded again, or left, while its file was being deployed, so no response tells the result. */
+  const sent = polled(el("div"), SENT_MS, async () => {
+    const draft = draftOf(known);
+    if (isWaiting || !draft?.isSent) return;
+    idleLooks = (await historyOf(draft.name)).Lock ? 0 : idleLooks + 1;
+    if (!idleLooks) return;
+    const found = await readStored(draft.name);
+    if (!draftOf(known) && !known && form.isConnected) location.hash = stackLink(draft.name, "settings");
+    if (draftOf(known) === draft && idleLooks >= IDLE_LOOKS) keepDraft(known, { ...draft, isSent: false });
+    if (known) stored = found;
+    drawNotes();
+  });
 
   function edited() {
     const isStored = [stored.File, stored.Failed, ""].includes(file.value);
     keepDraft(known, isStored ? null : { name: name.value, text: file.value });
+    update();
   }
 
   function show(text) {
@@ -90,16 +126,13 @@ export function editor({ model, readOnly }, known) {
     file.focus();
   }
 
-  async function replaceWith(text) {
-    if (
-      !draftOf(known) ||
-      (await sure(
-        "Discard your edit",
-        el("p", null, "It has not been deployed, and is stored nowhere else."),
-        "Discard",
-      ))
-    )
-      show(text);
+  function replaceWith(text) {
+    const loss = el("p", null, "It has not been deployed, and is stored nowhere else.");
+    return confirmed("your edit", {
+      read: () => ({ shown: file.value }),
+      ask: (_, sure) => !draftOf(known) || sure("Discard your edit", loss, "Discard"),
+      act: () => show(text),
+    });
   }
 
   function drawNotes() {
@@ -110,7 +143,8 @@ export function editor({ model, readOnly }, known) {
         el("span", null, words),
         label && el("button", { type: "button", click: () => replaceWith(text) }, label),
       );
-    if (draftOf(known))
+    if (draftOf(known)?.isSent) notes.replaceChildren(note("This file is being deployed."));
+    else if (draftOf(known))
       notes.replaceChildren(note("This is your edit, which has not been deployed.", "Discard it…", latest()));
     else if (!stored.Failed || stored.Failed === stored.File) notes.replaceChildren();
     else if (file.value === stored.Failed)
@@ -129,27 +163,56 @@ export function editor({ model, readOnly }, known) {
   }
 
   async function deploy() {
-    const [stack, body] = [name.value, { File: file.value }];
+    const [stack, starts] = [name.value, isStopped()];
+    const body = { File: file.value, Starts: starts };
+    function markDrafts(isSent) {
+      for (const key of new Set([known, stack]))
+        if (draftOf(key)?.text === body.File) keepDraft(key, { ...draftOf(key), isSent });
+    }
     async function run({ Digest }) {
       // The page of a new stack appears before its deployment ends, and has to have the file too. It replaces the
       // copy of an earlier attempt, but no edit that was made on that page.
       if (!known && (!draftOf(stack) || draftOf(stack).isCopy))
         keepDraft(stack, { name: stack, text: body.File, isCopy: true });
+      [isWaiting, idleLooks] = [true, 0];
+      markDrafts(true);
+      drawNotes();
+      let isAnswered = true;
       try {
         return await changeStack(stack, "deploy", { ...body, Confirmed: Digest });
+      } catch (error) {
+        isAnswered = error.status !== 0; // otherwise the server goes on without the browser
+        if (!known && (await historyOf(stack).catch(() => null))?.Revisions.length) recorded = stack;
+        throw error;
       } finally {
         const found = await readStored(stack).catch(() => null); // the draft stays
+        if (isAnswered) markDrafts(false);
+        isWaiting = false;
         if (known && found) stored = found;
-        if (known) drawNotes();
-        else if (file.value !== found?.File) edited(); // a stack that has failed may have no services, and so no link
+        // A stack that has failed may have no services, and so no link on the home page.
+        if (!known && isAnswered && file.value !== found?.File) edited();
+        drawNotes();
       }
     }
     const succeeded = await planned(stack, {
-      title: `Deploy ${stack}`,
-      verb: "Deploy",
-      words: ["Deploying…", "Deployed.", "The deployment did not succeed."],
-      note:
+      ...(starts
+        ? {
+            title: `Start ${stack} with this file`,
+            verb: "Start",
+            words: ["Starting…", "Started with this file.", "The start did not succeed."],
+            holds: isStarted,
+          }
+        : {
+            title: `Deploy ${stack}`,
+            verb: "Deploy",
+            words: ["Deploying…", "Deployed.", "The deployment did not succeed."],
+          }),
+      note: [
         !known && servicesOf(model, stack).length > 0 && `The stack ${stack} exists already. This file replaces it.`,
+        starts && "Then all its services are started.",
+      ]
+        .filter(Boolean)
+        .join(" "),
       plan: () => changeStack(stack, "plan", { ...body, WithDigest: true }),
       run,
     });
@@ -159,7 +222,7 @@ export function editor({ model, readOnly }, known) {
 
   spot(about, async () => {
     const found = known ? await readStored(known) : await stackFile("new");
-    const refusal = known && found.Refusal;
+    const refusal = found.Refusal;
     if (known) {
       stored = found;
       file.value = draftOf(known)?.text ?? latest();
@@ -167,27 +230,30 @@ export function editor({ model, readOnly }, known) {
     form.hidden = Boolean(known) && !file.value;
     opening.hidden = !form.hidden || readOnly || Boolean(refusal);
     deploying.hidden = Boolean(refusal);
+    update();
     drawNotes();
     fill(
       about,
       el("p.quiet", null, describeFile(known, found)),
       refusal && !readOnly && el("p.note", null, `${refusal}.`),
-      found.Fallback &&
-        !readOnly &&
-        el(
-          "p.note",
-          null,
-          `${found.Fallback}, so docker stack deploy reads a file here. It does not keep services with their data, and records no history.`,
-        ),
     );
   });
-  return { element: section("Compose file", about, opening, form, result?.element), close: () => result?.close() };
+  return {
+    element: section("Compose file", about, opening, form, result?.element),
+    update,
+    close: () => closeAll(result, sent),
+  };
 }
 
 export function settings(context, stack) {
   const form = editor(context, stack);
+  const removing = el("div", { hidden: true }, !context.readOnly && removal(context, stack));
   return {
-    element: el("div.detail", null, form.element, !context.readOnly && removal(context, stack)),
+    element: el("div.detail", null, form.element, removing),
+    update: form.update,
+    showExistence(exists) {
+      removing.hidden = !exists;
+    },
     close: form.close,
   };
 }

@@ -1,25 +1,28 @@
 // The removal of a stack.
 
 import { changeStack, get } from "./api.js";
+import { isOfStack, nameOf } from "./datarows.js";
 import { el } from "./dom.js";
 import { doing } from "./forms.js";
 import { dismiss, planned } from "./operations.js";
-import { isOfStack } from "./volumes.js";
 
 export function removal({ model }, stack) {
-  async function remove() {
+  async function describeData() {
     const { Volumes, Warnings } = await get("swarm/volumes");
     const volumes = Volumes.filter((volume) => isOfStack(model, volume, stack)).map(
-      (volume) => `${volume.Name} on ${volume.Node}`,
+      (volume) => `${nameOf(volume)} on ${volume.Node}`,
     );
     const data = volumes.length
       ? `This data stays, but gets no further backups: ${volumes.join(", ")}.`
       : "No volume of this stack was found.";
+    return [data, ...Warnings].join(" ");
+  }
+  async function remove() {
     const page = location.hash;
     const succeeded = await planned(stack, {
       title: `Remove ${stack}`,
       verb: "Remove",
-      note: [data, ...Warnings].join(" "),
+      note: describeData,
       words: ["Removing…", "Removed.", "The removal did not succeed."],
       plan: () => changeStack(stack, "plan-remove"),
       run: ({ Services }) => changeStack(stack, "remove", { Services }),

@@ -5,12 +5,15 @@ import { el } from "./dom.js";
 import { doing } from "./forms.js";
 import { carryOut, planned } from "./operations.js";
 
+export const isStarted = (services) => !services.some((service) => service.Stopped);
+
 function stop(stack) {
   return planned(stack, {
     title: `Stop ${stack}`,
     verb: "Stop",
     note: "Its data, its counts and its history stay.",
     words: ["Stopping…", "Stopped.", "The stop did not succeed."],
+    holds: (services) => services.some((service) => service.Stopped),
     plan: () => changeStack(stack, "plan-stop"),
     run: ({ Services }) => changeStack(stack, "stop", { Services }),
   });
@@ -19,7 +22,12 @@ function stop(stack) {
 function start(stack) {
   // No dialog takes the focus from the button, which is disabled and then hidden.
   document.getElementById("content").focus({ preventScroll: true });
-  return carryOut(stack, ["Starting…", "Started.", "The start did not succeed."], () => changeStack(stack, "start"));
+  return carryOut(
+    stack,
+    ["Starting…", "Started.", "The start did not succeed."],
+    () => changeStack(stack, "start"),
+    isStarted,
+  );
 }
 
 export function stopButtons(stack) {

@@ -1,6 +1,7 @@
 // A shell in a container: keys go there, and what comes back is shown.
 
 import { el } from "./dom.js";
+import { visibleText } from "./logtext.js";
 import { Screen } from "./screen.js";
 
 const KEYS = {
@@ -93,7 +94,7 @@ export function terminal(place) {
       const text = typeof data === "string" ? `\r\n${data}\r\n` : decoder.decode(data, { stream: true });
       screen.write(text);
       screen.answers.splice(0).forEach(send);
-      heard.textContent = text.replace(/\x1b\[[\d;?]*[@-~]/g, "").slice(-500);
+      heard.textContent = visibleText(text).slice(-500);
       later();
     });
     socket.addEventListener("close", () => {

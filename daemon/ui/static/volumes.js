@@ -1,8 +1,9 @@
-// The volumes of all nodes or of one service, with their backups, standby copies and moves.
+// The volumes and directories of all nodes, of a stack or of a service, with their backups, standby copies and moves.
 
-import { change, get } from "./api.js";
-import { affected, sure } from "./dialogs.js";
-import { el, fill, section, table } from "./dom.js";
+import { change, get, lacksLeader } from "./api.js";
+import { explainAbsence, isOfStack, joinData, nameOf, slotOf, usersOf } from "./datarows.js";
+import { affected, confirmed } from "./dialogs.js";
+import { el, fill, table } from "./dom.js";
 import { before, bytes, seconds } from "./format.js";
 import { doing } from "./forms.js";
 import { polled } from "./polling.js";
@@ -28,10 +29,12 @@ function status({ Status, Transfer, Backup, Standby }) {
     .join("; ");
 }
 
-/** The service and the slot's number in `db.1`. */
-function slotOf(text) {
-  const [, name = text, number = 0] = /^(.*)\.(\d+)$/.exec(text) ?? [];
-  return { name, number: Number(number) };
+function lastSnapshot(volume) {
+  const { Time: time, Snapshot: snapshot } = volume.Backup ?? {};
+  if (time) return [el("span", { title: time }, when(time)), " ", el("code", null, snapshot.slice(0, 8))];
+  if (isLeftOver(volume)) return "see below";
+  const { state, why, isAtRisk } = explainAbsence(volume);
+  return [el(isAtRisk ? "span.badge.warn" : "span", null, state), why && el("div.quiet", null, why)];
 }
 
 export function restoreCommand(slot, snapshot) {
@@ -54,19 +57,11 @@ function leftOverNote({ Name, Node, Owners }) {
   );
 }
 
-/** Whether the stack has created the volume, or one of its services uses it. */
-export function isOfStack(model, volume, stack) {
-  const users = new Set([...volume.Slots.map((slot) => slotOf(slot).name), ...(volume.NamedBy ?? [])]);
-  return (
-    volume.Stack === stack ||
-    [...model.services.values()].some((service) => service.Stack === stack && users.has(service.Name))
-  );
-}
-
-/** Of a `service`, by its ID, of a `stack`, or else all volumes. */
-export function volumeList({ model, readOnly }, { service = "", stack = "" } = {}) {
+/** Of a `service`, by its ID, of a `stack`, or else all data. `loaded` gets each report of the site. */
+export function volumeList({ model, readOnly }, { service = "", stack = "", loaded = () => {} } = {}) {
   const [list, snapshots, sizes] = [el("div", null, el("p.quiet", null, "Not known yet.")), el("div"), new Map()];
-  let [round, isAsked] = [0, false];
+  let [round, isAsked, latest] = [0, false, []];
+  let listed = null; // the `slot` whose snapshots are shown, and its `newest` one at that time
   const measure = el(
     "button.measure",
     {
@@ -102,8 +97,21 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
 
   const backUp = ({ name, number }) => change("swarm/volumes/backup", {}, { Name: name, Slot: number });
 
-  async function showSnapshots({ name, number }, slot) {
+  const newestOf = (slot) =>
+    latest
+      .filter((each) => each.Slots.includes(slot))
+      .map((each) => each.Backup?.Snapshot)
+      .join();
+
+  async function showSnapshots(_, slot) {
+    await loadSnapshots(slot);
+    snapshots.scrollIntoView({ block: "nearest" });
+  }
+
+  async function loadSnapshots(slot) {
+    const [{ name, number }, newest] = [slotOf(slot), newestOf(slot)];
     const found = await change("swarm/volumes/snapshots", {}, { Name: name, Slot: number });
+    listed = { slot, newest };
     fill(
       snapshots,
       el("h3", null, `Snapshots of ${slot}`),
@@ -126,40 +134,39 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
       found.length > 0 &&
         el("p.quiet", null, "The command shows its plan and asks. It sets the present volumes aside."),
     );
-    snapshots.scrollIntoView({ block: "nearest" });
   }
 
-  async function move({ name, number }, slot) {
-    // The button outlasts changes of its row.
-    const { Volumes } = await get("swarm/volumes", { service: name });
-    const own = Volumes.filter((each) => each.Slots.includes(slot));
-    const targets = own.find((each) => each.MoveTargets?.length)?.MoveTargets ?? [];
-    if (!targets.length) throw new Error(`No node can take the volumes of ${slot} now.`);
-    const choice = el(
-      "select",
-      null,
-      targets.map((id) => el("option", { value: id }, model.nodes.get(id)?.Name ?? id)),
-    );
-    const lines = [
-      el(
-        "p",
-        null,
-        `These volumes are copied while their tasks run: ${own.map((each) => each.Name).join(", ")}. Then these tasks are stopped, and start on the other node:`,
-      ),
-      affected("Tasks", [...new Set(own.flatMap((each) => each.Slots))]),
-      el("label", null, el("span", null, "To node"), choice),
-    ];
-    return (
-      (await sure(`Move ${slot}`, lines, "Move")) &&
-      change("swarm/volumes/move", {}, { Service: name, Slot: number, Node: choice.value })
-    );
+  function move({ name, number }, slot) {
+    const choice = el("select");
+    async function read() {
+      const { Volumes } = await get("swarm/volumes", { service: name });
+      const own = Volumes.filter((each) => each.Slots.includes(slot));
+      return { shown: own.map((each) => [each.Name, each.NodeID, each.Slots]), own };
+    }
+    function ask({ own }, sure) {
+      const targets = own.find((each) => each.MoveTargets?.length)?.MoveTargets ?? [];
+      if (!targets.length) throw new Error(`No node can take the volumes of ${slot} now.`);
+      choice.append(...targets.map((id) => el("option", { value: id }, model.nodes.get(id)?.Name ?? id)));
+      const lines = [
+        el(
+          "p",
+          null,
+          `These volumes are copied while their tasks run: ${own.map(nameOf).join(", ")}. Then these tasks are stopped, and start on the other node:`,
+        ),
+        affected("Tasks", [...new Set(own.flatMap((each) => each.Slots))]),
+        el("label", null, el("span", null, "To node"), choice),
+      ];
+      return sure(`Move ${slot}`, lines, "Move");
+    }
+    const act = () => change("swarm/volumes/move", {}, { Service: name, Slot: number, Node: choice.value });
+    return confirmed(`the data of ${slot}`, { read, ask, act });
   }
 
   /** A volume that several services share is backed up by those with a backup label, and moves with all of them. */
-  function buttons({ Slots, Backup, Backups = {}, MoveTargets = [] }) {
+  function buttons({ Slots, Backup, Backups = {}, MoveTargets = [], Missing }) {
     const isNumbered = (slot) => slotOf(slot).number > 0;
     const first = Slots.find(isNumbered);
-    const backedUp = Backup && (Object.keys(Backups).find(isNumbered) ?? first);
+    const backedUp = (Backup || Missing?.State === "no backup yet") && (Object.keys(Backups).find(isNumbered) ?? first);
     const moved = MoveTargets.length > 0 && first;
     return (
       (moved || backedUp) &&
@@ -176,53 +183,48 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
     // The request of a stack's page measures the volumes of all stacks, so the user has to ask for it.
     const size = stack ? isAsked : round % SIZES_EVERY === 0;
     [round, isAsked] = [round + 1, false];
-    const { Volumes: all, Warnings } = await get("swarm/volumes", { service, size: String(size) }, signal).finally(
-      () => {
-        if (size) measure.disabled = false;
-      },
+    const [{ Volumes: found, Warnings }, site] = await Promise.all([
+      get("swarm/volumes", { service, size, pathSizes: size }, signal),
+      // Without a leader there is no report, but the manager still knows the volumes.
+      get("swarm/site", {}, signal).catch((error) => (lacksLeader(error) ? null : Promise.reject(error))),
+    ]).finally(() => {
+      if (size) measure.disabled = false;
+    });
+    const own = model.services.get(service)?.Name;
+    const all = joinData(
+      found,
+      (site?.MissingData ?? []).filter((row) => !service || row.Services.includes(own)),
     );
     const Volumes = stack ? all.filter((each) => isOfStack(model, each, stack)) : all;
+    latest = Volumes;
+    if (site) loaded(site);
     measure.hidden = !stack || !Volumes.length;
-    const key = (each) => `${each.NodeID}/${each.Name}`;
+    const key = (each) => `${each.NodeID}/${nameOf(each)}`;
     for (const each of Volumes) if (each.Size >= 0) sizes.set(key(each), each.Size);
     fill(
       list,
       table(
-        "Volumes",
-        ["Volume", "Node", "Size", "Service", "Last backup", "Standby", "Status", ""],
+        "Data",
+        ["Volume or path", "Node", "Size", "Service", "Last snapshot", "Standby", "Status", ""],
         Volumes.map((each) => [
-          each.Name,
-          el("a", { href: `#/node/${each.NodeID}` }, each.Node),
+          el("td.long", { "data-label": "Volume or path" }, nameOf(each)),
+          each.NodeID ? el("a", { href: `#/node/${each.NodeID}` }, each.Node) : "unknown",
           sizes.has(key(each)) ? bytes(sizes.get(key(each))) : "not measured",
-          each.Slots.flatMap((slot, at) => [at > 0 && ", ", user(slot)]),
-          each.Backup ? when(each.Backup.Time) : each.Slots.length ? "no backups" : isLeftOver(each) ? "see below" : "",
+          usersOf(each).flatMap((slot, at) => [at > 0 && ", ", user(slot)]),
+          site || each.Backup?.Time ? lastSnapshot(each) : "unknown",
           each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",
           status(each)
             ? el(each.Backup?.Error || each.Standby?.Error ? "span.problem" : "span", null, status(each))
             : "–",
           !readOnly && buttons(each),
         ]),
-        { empty: "No volumes." },
+        { empty: "No data." },
       ),
       Volumes.filter(isLeftOver).map(leftOverNote),
       ...Warnings.map((text) => el("p.quiet", null, text)),
     );
+    // The first command of an outdated list would restore an older snapshot.
+    if (listed && listed.newest !== newestOf(listed.slot)) await loadSnapshots(listed.slot);
   });
-  return { element: el("div", null, list, measure, snapshots), close: poll.close };
-}
-
-export function volumes(context) {
-  const list = volumeList(context);
-  const head = el(
-    "div",
-    null,
-    el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Volumes"),
-    el("h1", null, "Volumes"),
-  );
-  return {
-    title: "Volumes",
-    element: el("div.detail", null, head, section("All nodes", list.element)),
-    update() {},
-    close: list.close,
-  };
+  return { element: el("div.data", null, list, measure, snapshots), close: poll.close };
 }

@@ -100,6 +100,7 @@ async def test_the_web_ui_shows_the_progress_of_an_update(swarm_lab: Lab, browse
 
 async def test_the_web_ui_handles_a_manager_that_stops_and_returns(swarm_lab: Lab, browser: Browser) -> None:
     swarm = Swarm(swarm_lab, "m1")
+    swarm.call("DELETE", "/swarm/site")  # otherwise the overview warns that the site has no backup
     with serve_web_ui(swarm_lab.socket("m2")) as link:
         tab = await browser.open(link)
         tile = f"document.querySelector('a[data-id=\"{node_of(swarm, 'm3')}\"]')"
@@ -187,7 +188,7 @@ async def test_a_move_is_offered_only_where_it_is_possible(swarm_lab: Lab, brows
     (source,) = (task["NodeID"] for task in swarm.running("free", 1))
     with serve_web_ui(swarm_lab.socket("m1")) as link:
         tab = await browser.open(link)
-        await tab.click("nav a", "Volumes")
+        await tab.click("nav a", "Data")
         await tab.until_in("main", "pinned.1")
         await tab.click("button", "Move…")
         await tab.until_in("dialog", "Move free.1")

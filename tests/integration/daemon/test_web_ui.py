@@ -40,6 +40,7 @@ def page_api() -> Iterator[Api]:
 def swarm(page_api: Api) -> None:
     if not page_api.ok("GET", "/info")["Swarm"]["ControlAvailable"]:
         page_api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+        page_api.ok("DELETE", "/swarm/site")  # otherwise the overview warns that the site has no backup
 
 
 @pytest_asyncio.fixture
@@ -231,7 +232,7 @@ async def test_a_failed_backup_shows_in_the_volumes_and_in_doctor(page_api: Api,
         tab = await browser.open(link)
         await tab.until_text("The backup of db.1 failed")
         assert any("The backup of db.1 failed" in line for line in doctor(page_api)[1]["volumes"])
-        await tab.click("a", "Volumes")
+        await tab.click("nav a", "Data")
         await tab.until_text("backup failed: backup directory /<b>absent does not exist")
         await tab.until_text("ledger")
         page_api.ok("DELETE", "/services/db")

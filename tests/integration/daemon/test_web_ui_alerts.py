@@ -39,6 +39,7 @@ async def test_a_fault_is_silenced_and_a_failing_receiver_is_shown(api):
             await tab.until_text("failing: cannot reach the server: connection refused")
             await tab.click("button", "Silence for 1 hour")
             await tab.until_text("Silenced missing-tasks/")
+            assert await tab.run("!!document.activeElement.closest('section[aria-label=Faults]')")
             (silence,) = api.ok("GET", "/swarm/alerts")["Silences"]
             assert silence["Target"] == "missing-tasks/shop_web"
             await tab.click("button", "End")

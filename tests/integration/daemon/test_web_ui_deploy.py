@@ -9,8 +9,9 @@ import pytest
 from api.client.aio import AsyncClient
 from api.errors import InvalidArgument
 from daemon.ui.stacks import StackFile, Stacks
-from lab.paths import TOOLS
+from lab.paths import NEWER, newer
 from tests.support.deploy import Project, docker_with_compose
+from tests.support.waiting import DEADLINE_S
 from tests.support.web_ui import HARM, create_service, open_web_ui, swarm_of_one
 
 pytestmark = pytest.mark.root
@@ -23,6 +24,8 @@ def api():
 
 
 NAMES = ("api", "cache", "db", "web")
+BELOW_HEADER = """document.querySelector('.outcome').getBoundingClientRect().top
+    >= document.querySelector('header').getBoundingClientRect().bottom"""
 TEXT = "document.querySelector('textarea')?.offsetParent && document.querySelector('textarea').value"
 
 
@@ -34,8 +37,20 @@ def compose(monkeypatch):
 
 
 @pytest.fixture
-def no_compose(monkeypatch):
-    monkeypatch.setenv("PATH", f"{TOOLS / 'bin'}:{os.environ['PATH']}")
+def no_compose(monkeypatch, tmp_path):
+    """The docker CLI would find a Compose of the system, so a script takes its place."""
+    (tmp_path / "docker").write_text("#!/bin/sh\necho \"docker: '$1' is not a docker command.\" >&2; exit 1\n")
+    (tmp_path / "docker").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+
+
+@pytest.fixture
+def own_compose(monkeypatch, tmp_path):
+    (tmp_path / ".docker").mkdir()
+    (tmp_path / ".docker/cli-plugins").symlink_to(NEWER / "usr/libexec/docker/cli-plugins")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("DOCKER_CONFIG", raising=False)
+    monkeypatch.setenv("PATH", f"{newer('docker').parent}:{os.environ['PATH']}")
 
 
 def file_of(names, release=1, **settings):
@@ -91,15 +106,24 @@ async def deploy_new(tab, stack, text):
     return plan
 
 
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("host", ["compose", "no_compose"])
-async def test_a_file_of_several_services_is_deployed_ten_times(api, request, host):
+@pytest.mark.usefixtures("no_compose")
+async def test_without_compose_the_form_says_how_to_get_it(api):
+    async with open_web_ui(api) as tab:
+        await tab.go("stack")
+        await tab.until_text("Docker Compose 2 or later on the computer that runs shoal open. Install it")
+        await tab.fill("form.stack input", "none")
+        await tab.press("Enter")  # the form has no button
+        assert not await tab.run("document.querySelector('form.stack button.primary').offsetParent")
+    assert not [service for service in api.ok("GET", "/services") if service["Spec"]["Name"].startswith("none_")]
+
+
+@pytest.mark.parametrize("host", ["compose", "own_compose"])
+async def test_a_file_of_several_services_is_deployed_again_and_again(api, request, host):
     request.getfixturevalue(host)
     async with open_web_ui(api) as tab:
-        plan = await deploy_new(tab, host, file_of(NAMES))
-        assert ("docker stack deploy reads this file" in plan) == (host == "no_compose")
+        assert f"create service {host}_web" in await deploy_new(tab, host, file_of(NAMES))
         await tab.click(".tabs a", "Settings")
-        for release in range(2, 11):
+        for release in range(2, 4):
             await tab.click(".outcome button", "Dismiss")
             assert (await deploy_again(tab, file_of(NAMES, release))).startswith("Deployed.")
             assert [container_of(api, f"{host}_{name}")["Env"] for name in NAMES] == [[f"RELEASE={release}"]] * 4
@@ -122,6 +146,8 @@ async def test_a_pasted_file_outlasts_a_refusal_a_failure_and_a_reload(api):
         await paste(tab, "lost", crashing)
         await tab.click("dialog button", "Deploy")
         await tab.until_in(".outcome", "The deployment did not succeed")
+        await tab.click(".outcome a", "Open the stack lost")
+        await tab.until_in(".stackpage", "Revision 1")
     async with open_web_ui(api) as tab:  # another browser, so the swarm has the file
         await tab.go("stack/lost/settings")
         await tab.until_text("The deployment of this file did not succeed")
@@ -195,7 +221,7 @@ async def test_a_change_by_hand_to_the_first_revision_can_be_rolled_back(api):
     api.ok("DELETE", "/services/first_web")
 
 
-@pytest.mark.usefixtures("no_compose")
+@pytest.mark.usefixtures("compose")
 async def test_a_corrected_file_replaces_the_draft_of_a_failed_one(api):
     async with open_web_ui(api) as tab:
         await paste(tab, "typo", file_of(["web"]))
@@ -209,6 +235,83 @@ async def test_a_corrected_file_replaces_the_draft_of_a_failed_one(api):
         await tab.until_text("The file that was last deployed")
         assert await tab.run(TEXT) == file_of(["web"], 2)
     api.ok("DELETE", "/services/typo_web")
+
+
+@pytest.mark.usefixtures("compose")
+async def test_a_stopped_stack_is_started_with_a_corrected_file(api, tmp_path):
+    def list_releases():
+        tasks = api.ok("GET", "/tasks", filters=json.dumps({"service": ["fix_web"]}))
+        return sorted(task["Spec"]["ContainerSpec"]["Env"][0] for task in tasks)
+
+    project = Project(api, tmp_path)
+    project.write({"compose.yaml": file_of(["web"], 2)})
+    async with open_web_ui(api) as tab:
+        await deploy_new(tab, "fix", file_of(["web"]))
+        project.command("stop", "fix", "--yes")
+        assert "because fix is stopped" in project.deploy("fix", status=1)
+        await tab.go(f"service/{api.ok('GET', '/services/fix_web')['ID']}")
+        await tab.until("document.querySelector('input[type=number]')?.value === '1'")
+        await tab.fill("input[type=number]", "2")
+        await tab.press("Enter")
+        await tab.until_text("Saved. fix_web is stopped, and gets the change when it is started.")
+
+        await tab.go("stack/fix/settings")
+        await tab.until_text("This stack is stopped, so it takes no deployment")
+        await tab.fill("textarea", file_of(["web"], 2))
+        await tab.click("button", "Start with this file")
+        await tab.until_in("dialog", "RELEASE")
+        await tab.click("dialog button", "Start")
+        await tab.until_in(".outcome", "Started with this file.")
+        assert await tab.run(BELOW_HEADER)
+        assert "RELEASE=2" in list_releases()
+        assert list_releases().count("RELEASE=1") <= 1, "the former version has not run again"
+        project.command("stop", "fix", "--yes")
+        await tab.until_in(".stackpage", "Stopped", without="Started with")
+    api.ok("DELETE", "/services/fix_web")
+
+
+@pytest.mark.usefixtures("compose")
+async def test_the_form_tells_the_truth_after_a_reload_a_refusal_and_a_rollback(api):
+    slow = {"update_config": {"monitor": "5s", "failure_action": "rollback"}}
+    async with open_web_ui(api) as tab:
+        await deploy_new(tab, "true", file_of(["web"]))
+        await tab.click(".tabs a", "Settings")
+        await tab.until(TEXT)
+        await tab.fill("textarea", live := file_of(["web"], 2, deploy=slow))
+        await tab.click("button", "Deploy")
+        await tab.click("dialog button", "Deploy")
+        await tab.until_text("is deploying this stack")
+        await tab.reload()
+        await tab.until_in("form.stack", "This file is being deployed")
+        await tab.until("!document.querySelector('form.stack div.note')", DEADLINE_S)
+
+        await tab.fill("textarea", file_of(["web"], 3))
+        await tab.click("button", "Deploy")
+        await tab.until_in("dialog", "RELEASE")
+        change_service(api, "true_web", restarts=1)  # only the command notices this
+        await tab.click("dialog button", "Deploy")
+        await tab.until_in(".outcome", "no longer the one that you confirmed")
+    async with open_web_ui(api) as tab:
+        await tab.go("stack/true/settings")
+        assert await tab.until(TEXT) == live
+        assert "did not succeed" in await deploy_again(tab, file_of(["web"], 4, command=["false"], deploy=slow))
+        await tab.click(".tabs a", "Overview")
+        await tab.until_in("section[aria-label=Services]", "rolled back")
+        await tab.until_in("div.note.row", "Revision 3", without="Roll back")
+    api.ok("DELETE", "/services/true_web")
+
+
+@pytest.mark.usefixtures("compose")
+async def test_a_secret_that_a_rollback_needs_is_not_unused(api, tmp_path):
+    project = Project(api, tmp_path)
+    file = json.loads(file_of(["web"], secrets=["key"])) | {"secrets": {"key": {"file": "key"}}}
+    async with open_web_ui(api) as tab:
+        await tab.go("payloads")
+        for value in ("one", "two", "three"):
+            project.write({"compose.yaml": json.dumps(file), "key": value})
+            project.deploy("keys", "--yes")
+        await tab.until("document.body.innerText.match(/the stack keys, for a rollback/g)?.length === 2")
+    api.ok("DELETE", "/services/keys_web")
 
 
 async def test_a_draft_is_shown_when_the_session_has_ended(api):

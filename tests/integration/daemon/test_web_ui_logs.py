@@ -54,6 +54,29 @@ async def test_every_log_is_shown_and_searched_as_text(api, tmp_path, tty):
     assert project.command("logs", stack, "--grep", "^ERROR disk full old$").count("disk full") == 1
 
 
+async def test_a_last_line_without_a_newline_is_shown_and_a_download_has_all_lines(api):
+    once = {"RestartPolicy": {"Condition": "none"}}
+    service = create_service(api, "crash", "seq 2500; printf 'fatal: no config'; exit 1", TaskTemplate=once)
+    async with open_web_ui(api) as tab:
+        await tab.go(f"service/{service}")
+        await tab.until_in(".log", "fatal: no config")
+        await tab.run("URL.createObjectURL = (file) => { window.saved = file; return 'data:,'; }")
+        await tab.click("button", "Download")
+        lines = (await tab.until("window.saved?.text()")).splitlines()
+    assert [line.split(" ", 2)[2] for line in lines] == [*map(str, range(1, 2501)), "fatal: no config"]
+
+
+async def test_the_terminal_goes_on_after_a_sequence_with_a_colon(api):
+    task = running_task(api, create_service(api, "curly", "true"))
+    async with open_web_ui(api) as tab:
+        await tab.go(f"task/{task['ID']}")
+        await tab.click("button", "Open a terminal")
+        await tab.until_in(".screen", "#")
+        await tab.type(r"printf '\033[4:3m\033[38;5;1m%s\033[0m\n' $((6 * 7))")
+        await tab.press("Enter")
+        await tab.until_in(".screen .ink1:not(.bold)", "42")
+
+
 async def test_a_terminal_that_is_left_ends_its_processes(api):
     task = running_task(api, create_service(api, "shell", "true"))
     container = task["Status"]["ContainerStatus"]["ContainerID"]

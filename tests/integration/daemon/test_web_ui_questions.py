@@ -38,7 +38,7 @@ async def test_nothing_stops_a_service_without_a_question(api):
         for field, text, expected in [
             ("Tasks", "0", ["Scale web", "web will be down", "port 8099/tcp"]),
             ("Image", "busybox:1.35", ["Update web", "busybox:1.35", "replaced"]),
-            ("Replace all tasks", "", ["Restart web", "replaced"]),
+            ("Replace all tasks", "", ["Replace all tasks of web", "replaced"]),
             ("Remove web", "", ["Remove web", "1 running task", "port 8099/tcp", "pages"]),
         ]:
             await tab.tab_to(field)
@@ -103,6 +103,7 @@ async def test_a_drain_names_what_stops_and_is_shown_afterwards(api):
         await cancel_by_keyboard(tab, "db: node.labels.disk==ssd")
         await set_availability("drain")
         await cancel_by_keyboard(tab, "db will be down until this node is active again, because its data is here")
+        await tab.until("document.querySelector('.actions select').value === 'active'")
         assert api.ok("GET", "/nodes")[0]["Spec"] == node["Spec"] | {"Labels": {"disk": "ssd"}}
         await set_availability("drain")
         await tab.click("dialog button", "Drain")
@@ -115,6 +116,104 @@ async def test_a_drain_names_what_stops_and_is_shown_afterwards(api):
         await set_availability("active")
         await tab.until("!!document.querySelector('.verdict.good')")
     api.ok("DELETE", "/services/db")
+
+
+REFUSED = "has changed since the dialog was opened"
+
+
+def set_variable(api, name, value):
+    service = api.ok("GET", f"/services/{name}")
+    service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = [f"RELEASE={value}"]
+    api.ok("POST", f"/services/{name}/update", service["Spec"], version=service["Version"]["Index"])
+    return service["Version"]["Index"]
+
+
+async def test_an_action_is_refused_if_its_dialog_is_outdated(api):
+    service = create_service(api, "bird", "true", Mode={"Replicated": {"Replicas": 2}}, Labels={"shoal.canary": "1"})
+    async with open_web_ui(api) as tab:
+        await tab.go("service/bird")  # a name leads to its service
+        await tab.until_text("2 of 2 tasks running")
+        set_variable(api, "bird", "two")
+        for button, value in [("Promote", "three"), ("Remove", "four")]:
+            await tab.click("button", button)
+            await tab.until_in("dialog", f"{button} bird")
+            outdated = set_variable(api, "bird", value)
+            await tab.click("dialog button", button)
+            await tab.until_in(".told", REFUSED)
+            await tab.click(".told button")
+        assert b"out of sequence" in api("POST", f"/services/{service}/promote", version=outdated).body
+        assert api.ok("GET", "/swarm/status", service="bird")[0]["Canary"]["Waiting"]
+    async with open_web_ui(api, "--reader") as tab:
+        await tab.go(f"service/{service}")
+        await tab.until_in("section[aria-label='Last update']", "hidden values", without="never updated")
+    async with open_web_ui(api) as tab:
+        await tab.go(f"service/{service}")
+        await tab.click("button", "Promote")
+        await tab.until_in("dialog", "RELEASE=four")
+        await tab.click("dialog button", "Promote")
+        await tab.until_in("main", "2 of 2 tasks running", without="canary waiting")
+        api.ok("DELETE", f"/services/{service}")
+
+
+async def test_a_prune_removes_only_what_its_dialog_has_listed(api):
+    def run_to_its_end(name):
+        api.run(name, "true")
+        until(lambda: not api.ok("GET", "/containers/json"), what="the end of the container")
+
+    until(lambda: not api.ok("GET", "/containers/json", all=1), what="the removal of earlier tasks")
+    run_to_its_end("first")
+    async with open_web_ui(api) as tab:
+        await tab.go("host")
+        await tab.click("section[aria-label=Containers] button", "Remove unused")
+        await tab.until_in("dialog", "first")
+        run_to_its_end("second")
+        await tab.click("dialog button", "Remove")
+        await tab.until_in(".told", REFUSED)
+        assert len(api.ok("GET", "/containers/json", all=1)) == 2
+        await tab.go("history")
+        await tab.until("!document.querySelector('.told')")
+    api.ok("POST", "/containers/prune")
+
+
+async def test_a_drain_lists_outages_first_and_starting_tasks_too(api):
+    (node,) = api.ok("GET", "/nodes")
+    create_service(api, "agent", "true", Mode={"Global": {}})
+    check = {"Healthcheck": {"Test": ["CMD", "false"], "StartPeriod": 600 * 10**9}}
+    create_service(api, "slowdb", "true", container=with_volume("slow") | check, Labels={"shoal.volumes": "stay"})
+    until(lambda: len(api.ok("GET", "/containers/json")) == 2, what="both containers")
+    async with open_web_ui(api) as tab:
+        await tab.go(f"node/{node['Description']['Hostname']}")
+        await tab.until_in("section[aria-label=About]", "manager")
+        await tab.run("document.querySelector('.actions select').value = 'drain'")
+        await tab.click("button", "Set")
+        await tab.until_in("dialog li", "slowdb will be down")
+        api.ok("DELETE", "/services/agent")
+        await tab.click("dialog button", "Drain")
+        await tab.until_in(".told", REFUSED)
+    assert api.ok("GET", "/nodes")[0]["Spec"]["Availability"] == "active"
+    api.ok("DELETE", "/services/slowdb")
+
+
+async def test_saving_labels_keeps_those_of_others_and_needs_names(api):
+    def set_labels(**labels):
+        (node,) = api.ok("GET", "/nodes")
+        api.ok(
+            "POST", f"/nodes/{node['ID']}/update", node["Spec"] | {"Labels": labels}, version=node["Version"]["Index"]
+        )
+        return node["ID"]
+
+    async with open_web_ui(api) as tab:
+        await tab.go(f"node/{set_labels(old='1')}")
+        await tab.until("document.querySelector('textarea')?.value === 'old=1'")
+        await tab.fill("textarea", "=oops")
+        await tab.click("button", "Save")
+        await tab.until_in(".told", "Invalid label =oops")
+        await tab.fill("textarea", "mine=2")
+        set_labels(old="1", theirs="3")
+        await tab.until_in("section[aria-label=About]", "theirs=3")
+        await tab.click("button", "Save")
+        await tab.until("document.querySelector('textarea').value.includes('theirs=3')")
+    assert api.ok("GET", "/nodes")[0]["Spec"]["Labels"] == {"mine": "2", "theirs": "3"}
 
 
 async def test_the_table_of_services_shows_the_tag(api):
@@ -142,6 +241,13 @@ async def test_wrong_addresses_and_a_reader_get_a_plain_page(api):
             await tab.go(place)
             await tab.until_in("h1", "Read-only session" if is_form else "Page not found")
             assert not await tab.run("document.querySelectorAll('main button').length")
+        await tab.go("alerts")
+        await tab.until_text("Only administrators can see alerts")
+    async with open_web_ui(api) as tab:
+        await tab.go("service/nosuch")
+        await tab.until_in("main", "No such service", without="was removed")
+        await tab.go("stack/nosuch/settings")
+        await tab.until_in("main", "No such stack", without="Remove")
 
 
 async def test_a_login_link_works_in_a_tab_without_a_session_and_its_end_is_explained(api):

@@ -1,6 +1,7 @@
 """The page of a stack that `shoal deploy` has deployed, in a browser."""
 
 import asyncio
+import hashlib
 import json
 import os
 from collections.abc import AsyncIterator, Iterator
@@ -218,6 +219,15 @@ async def test_only_the_confirmed_plan_is_carried_out(api: Api, stacks: Stacks) 
     await stacks.remove("blog", "ann", (await stacks.plan_removal("blog")).services)
     assert "blog_web" not in [service["Spec"]["Name"] for service in api.ok("GET", "/services")]
     await stacks.remove("blog", "ann")  # an absent stack is no error
+
+
+async def test_a_failure_to_store_the_file_says_that_the_stack_is_deployed(api: Api, stacks: Stacks) -> None:
+    text = "services: {web: {image: busybox, deploy: {replicas: 0}}}"
+    taken = f"lone_compose-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
+    api.ok("POST", "/configs/create", {"Name": taken, "Data": "eA=="})
+    with pytest.raises(ShoalError, match="stack is deployed, but its compose file could not be stored"):
+        await stacks.deploy("lone", StackFile(file=text))
+    api.ok("DELETE", "/services/lone_web")
 
 
 async def test_the_page_explains_a_failure_and_offers_the_rollback_for_a_problem(api: Api, tmp_path) -> None:

@@ -25,6 +25,7 @@ def api():
     with running() as found:
         api = found.at("1.44")
         api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+        api.ok("DELETE", "/swarm/site")  # otherwise the overview warns that the site has no backup
         api.run("image", "true")
         image = api.ok("GET", "/containers/image/json")["Config"]["Image"]
 

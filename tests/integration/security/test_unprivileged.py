@@ -14,8 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from api.client.stackcli import run_docker_stack
-from api.errors import InvalidArgument
+from base import interpreter
 from base.unprivileged import User
 from lab.paths import tool
 from tests.integration.shoald import Api, running
@@ -30,8 +29,8 @@ PAGE, METRICS = 9400, 9323
 
 @pytest.fixture(scope="module")
 def api() -> Iterator[Api]:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("PATH", f"{tool('docker').parent}:{os.environ['PATH']}")
+    with docker_with_compose() as programs, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PATH", f"{programs}:{os.environ['PATH']}")
         with running("--ui", f"127.0.0.1:{PAGE}", "--metrics-addr", f"127.0.0.1:{METRICS}") as found:
             yield found.at("1.44")
 
@@ -115,7 +114,7 @@ def test_a_compose_file_of_the_web_ui_reads_no_files_of_roots(api: Api, tmp_path
     api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
 
     def fetch_output(verb: str, file: Path) -> str:
-        services = "services: {web: {image: busybox, configs: [note]}}"
+        services = "services: {web: {image: busybox, configs: [note], deploy: {replicas: 0}}}"
         text = f"version: '3.8'\nconfigs: {{note: {{file: {file}}}}}\n{services}"
         enter = [
             "nsenter",
@@ -135,12 +134,11 @@ def test_a_compose_file_of_the_web_ui_reads_no_files_of_roots(api: Api, tmp_path
     marker = tmp_path / "marker"
     marker.write_text("harmless")
     marker.chmod(0o600)
-    assert "permission denied" in fetch_output("plan", marker)
-    assert "permission denied" in fetch_output("deploy", marker)
+    assert "permission denied" in fetch_output("plan", marker).lower()
+    assert "permission denied" in fetch_output("deploy", marker).lower()
     assert api.ok("GET", "/configs") == []
-    assert "service shop_web would be made" in (plan := fetch_output("plan", Path("/etc/hostname")))
-    assert "docker stack deploy reads this file" in plan
-    assert fetch_output("deploy", Path("/etc/hostname")).strip() == ""
+    assert "create service shop_web" in fetch_output("plan", Path("/etc/hostname"))
+    assert "shop is deployed" in fetch_output("deploy", Path("/etc/hostname"))
     assert len(api.ok("GET", "/configs")) == 2, "the note, and the compose file"
 
 
@@ -184,16 +182,14 @@ def test_with_compose_the_web_ui_runs_shoal_deploy_without_privileges(monkeypatc
             assert (fetch_output("remove", "").strip(), api.ok("GET", "/services")) == ("", [])
 
 
-def test_the_docker_cli_may_lie_in_a_private_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_docker_cli_may_lie_in_a_private_directory(tmp_path: Path) -> None:
     (private := tmp_path / "private").mkdir(mode=0o700)
     docker = Path(shutil.copy(tool("docker"), private))
-    monkeypatch.setenv("PATH", str(private))
-    assert "Usage:" in run_docker_stack(tmp_path / "unused.sock", ["--help"], "", User.STACKS)
+    command = interpreter.command("base.runas", User.STACKS, str(docker), "--version")
+    assert subprocess.run(command, capture_output=True, check=False).returncode == 0
     docker.chmod(0o700)
-    with pytest.raises(
-        InvalidArgument, match=r"^cannot run .*docker as the unprivileged user 65523: Permission denied$"
-    ):
-        run_docker_stack(tmp_path / "unused.sock", ["--help"], "", User.STACKS)
+    refusal = subprocess.run(command, capture_output=True, text=True, check=False).stderr
+    assert f"cannot run {docker} as the unprivileged user 65523: Permission denied" in refusal
 
 
 def test_the_metrics_server_runs_unprivileged(api: Api) -> None:

@@ -57,7 +57,7 @@ def test_status_leaves_out_other_stacks_only_on_a_terminal(on_terminal, stacks, 
     monkeypatch.setattr(status, "connect", lambda given, changes: contextlib.nullcontext(Manager(stacks)))
     monkeypatch.setattr(status, "decode", lambda names, kind: [SimpleNamespace(id=name) for name in names])
     monkeypatch.setattr(status, "format_table", lambda reports: " ".join(report.id for report in reports))
-    monkeypatch.setattr(status, "describe_mixtures", lambda reports: [])
+    monkeypatch.setattr(status, "describe_mixtures", lambda reports: {})
     assert status.main([]) == listed
 
 

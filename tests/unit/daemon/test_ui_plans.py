@@ -10,7 +10,7 @@ from api.client.stackplan import format_plan
 from api.types.servicestatus import PlannedResult
 from api.types.stacks import StackHistory
 from base import decoding
-from daemon.ui.drain import describe_effect
+from daemon.ui.drain import describe_effect, is_affected
 from daemon.ui.handchanges import choose_target, list_hand_changes, list_rejections
 
 
@@ -32,7 +32,7 @@ def test_the_effect_of_a_drain(labels, report, nodes, is_last, expected):
     fields = {"id": "s", "name": "db", "mode": "replicated", "schedule": None, "volumes": None} | report
     tasks = [SimpleNamespace(node_id=node, spec={}) for node in nodes]
     lines = list(describe_effect(SimpleNamespace(**fields), {"Labels": labels}, tasks, "a", is_last=is_last))
-    assert [expected in line for line in lines] == ([True] if expected else [])
+    assert [expected in line.text for line in lines] == ([True] if expected else [])
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,24 @@ def test_a_drain_names_the_data_of_a_host_directory(mount, expected):
     report = SimpleNamespace(id="s", name="db", mode="replicated", schedule=None, volumes=None)
     task = SimpleNamespace(node_id="a", spec={"ContainerSpec": {"Mounts": [{"Type": "bind"} | mount]}})
     (line,) = describe_effect(report, {}, [task], "a", is_last=False)
-    assert expected in line
+    assert expected in line.text
+
+
+@pytest.mark.parametrize(
+    ("node", "state", "desired", "expected"),
+    [
+        ("a", "running", "running", True),
+        ("a", "starting", "running", True),
+        ("a", "ready", "ready", True),
+        ("a", "running", "shutdown", False),
+        ("a", "complete", "complete", False),
+        ("b", "running", "running", True),
+        ("b", "starting", "running", False),
+    ],
+)
+def test_a_drain_counts_starting_tasks_but_not_those_that_have_moved(node, state, desired, expected):
+    task = SimpleNamespace(node_id=node, desired_state=desired, status=SimpleNamespace(state=state))
+    assert is_affected(task, "a") is expected
 
 
 def spec(image, replicas=1, restarts=0, **labels):

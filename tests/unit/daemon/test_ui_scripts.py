@@ -53,6 +53,11 @@ def shown(text: str, columns: int = 10, rows: int = 3) -> dict[str, Any]:
         ("a\r\nb\r\nc\x1b[1;1H\x1b[L", ["", "a", "b"], [0, 0]),
         ("under\x1b[?1049hover\x1b[?1049l", ["under", "", ""], [5, 0]),
         ("\x1b]0;a title\x07x", ["x", "", ""], [1, 0]),
+        ("\x1b[4:3mx\x1b[>4;2m\x1b[2 qy", ["xy", "", ""], [2, 0]),
+        ("\x1bP+q544e\x1b\\x\x1b#8\x1b%Gy", ["xy", "", ""], [2, 0]),
+        ("\x1b]8;;" + "u" * 300 + "\x1b\\x", ["x", "", ""], [1, 0]),
+        ("\x1b[12\x18x\x1b[" + "1" * 300 + "Cy", ["xy", "", ""], [2, 0]),
+        ("ab\x1b[\r1Cx", ["ax", "", ""], [2, 0]),  # a control within a sequence takes effect
         ("\x1b(Bx\x1b[999;999H", ["x", "", ""], [9, 2]),
     ],
 )
@@ -293,6 +298,7 @@ def test_a_run_has_the_result_of_its_last_tasks() -> None:
 def stack_state(*messages: dict[str, Any], result: str = "succeeded") -> Any:
     shop = {"ID": "s", "Name": "shop_web", "Stack": "shop", "Replicas": 2}
     begin = BEGIN | {"Services": [shop, {"ID": "o", "Name": "blog_web", "Stack": "blog"}], "Tasks": RUNNING}
+    begin["Status"] = {}
     script = f"""const model = new Model();
         for (const message of {json.dumps([begin, *messages])}) model.take(message);
         const {{ tone, troubles }} = it.stackState(model, "shop", {{ Result: "{result}" }});
@@ -372,3 +378,40 @@ def test_routine_events_of_the_engine_are_marked() -> None:
         for (const Event of {json.dumps(events)}) model.take({{ Event }});
         return model.log.events.filter((each) => !each.routine).map((each) => each.text);"""
     assert run("model.js", script) == ["Secret s created", "container c: oom"]
+
+
+@pytest.mark.parametrize(
+    ("parameters", "style"),
+    [("38;5;1", "ink1"), ("38:5:9", "ink1"), ("48;5;1", ""), ("38;2;1;7;31;1", "bold"), ("31;38:2::1:1:1;7", "turned")],
+)
+def test_the_arguments_of_a_color_are_no_attributes(parameters: str, style: str) -> None:
+    assert shown(f"\x1b[{parameters}mx")["first"] == style
+
+
+@pytest.mark.parametrize(
+    ("present", "typed", "expected"),
+    [
+        ({"a": "1", "b": "2"}, "c=3", {"b": "2", "c": "3"}),
+        ({"a": "9"}, "a=1\nc", {"a": "9", "c": ""}),
+        ({"a": "9"}, "a=2", "the label a has changed meanwhile"),
+        ({"a": "1"}, " =oops", "Invalid label =oops"),
+    ],
+)
+def test_an_edit_of_labels_applies_only_the_users_changes(present, typed, expected) -> None:
+    call = f"it.withEdit({json.dumps(present)}, 'a=1', {json.dumps(typed)})"
+    found = run("labels.js", f"try {{ return {call}; }} catch (error) {{ return error.message; }}")
+    assert found == expected if isinstance(expected, dict) else expected in found
+
+
+def test_data_that_no_node_lists_has_a_row_of_its_own() -> None:
+    volumes = [{"Name": "old", "Slots": []}, {"Name": "bind-pg", "Driver": "bind", "Path": "/pg", "Slots": ["db.1"]}]
+    missing = [
+        {"Name": "directory /pg", "Services": ["db"], "Paths": ["/data"], "State": "no backup", "Hint": "binds=PATH"},
+        {"Name": "volume nfs", "Services": ["web"], "Paths": ["/nfs"], "State": "external", "Hint": ""},
+    ]
+    rows = f"it.joinData({json.dumps(volumes)}, {json.dumps(missing)})"
+    assert run("datarows.js", f"return {rows}.map((row) => [it.nameOf(row), it.explainAbsence(row).why]);") == [
+        ["/pg", "binds=/data"],
+        ["volume nfs", ""],
+        ["old", "backups cover only the data of services"],
+    ]

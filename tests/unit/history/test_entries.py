@@ -106,6 +106,18 @@ def test_a_problem_is_written_when_it_starts_worsens_and_ends():
     assert len({(entry.key, entry.time_ns) for entry in written}) == 1
 
 
+@pytest.mark.parametrize(
+    ("reason", "expected"),
+    [("its node is drained", [(130, "its node is drained"), (100, "exit 3")]), ("exit 3", [(100, "exit 3")])],
+)
+def test_a_problem_that_returns_with_another_cause_has_its_own_entry(reason, expected):
+    tracker, stored = ProblemTracker(), {}
+    for at, why in [(110, "exit 3"), (120, ""), (130, reason), (140, reason), (150, ""), (160, reason), (170, "")]:
+        # The managers keep the start time of a problem that returns within a minute.
+        stored |= {entry.key: entry for entry in tracker.observe([problem(FAULT, why=why)] * bool(why), at * NS)}
+    assert [(entry.time_ns // NS, entry.reason) for entry in merge_entries(stored.values())] == expected
+
+
 def test_consequences_are_in_the_timelines_of_their_services():
     effect = ProblemEntry(about="tasks", id="svc", what="", key="e", severity=FAULT, since=rfc3339nano(NS))
     assert [entry.id for entry in ProblemTracker().observe([problem(FAULT, consequences=[effect])], 200 * NS)] == [

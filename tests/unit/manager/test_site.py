@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, Unavailable, Upstream
+from api.rules.wording import protection
 from api.server.access.fields import FIELDS
 from api.types.labelstate import BackupStatus, CanaryStatus, ScheduleStatus, SlotStatus
 from api.types.levels import OLDEST_LEVEL, Need
@@ -18,7 +19,6 @@ from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet
 from base.clock import NS, SystemClock
-from cli.swarm.site import protection
 from cli.swarm.site.backup import back_up
 from daemon.site import state
 from manager.cron import runs
@@ -106,8 +106,9 @@ def test_a_service_that_has_the_label_is_not_told_to_add_it():
         (
             "the data of cache has no backup (volume data)",
             "add the label shoal.backup=@daily. If it may be lost, add the label shoal.disposable=/data",
+            ["cache"],
         ),
-        ("the data of db has no recorded backup yet (volume data)", "shoal volume backup db makes it now"),
+        ("the data of db has no recorded backup yet (volume data)", "shoal volume backup db makes it now", ["db"]),
     ]
 
 
@@ -480,7 +481,7 @@ def test_data_is_disposable_only_if_all_its_services_say_so():
 def test_a_hint_for_a_second_directory_keeps_the_first():
     mounts = [Mount(type="bind", source=f"/srv{path}", target=path) for path in ("/d", "/e")]
     service = named("files", {"shoal.backup": "@hourly", "shoal.backup.binds": "/d"}, mounts, "a")
-    (_, hint), _ = protection.find_warnings(report(view_of(FRESH, service)))
+    (_, hint, _), _ = protection.find_warnings(report(view_of(FRESH, service)))
     assert hint.startswith("set the label shoal.backup.binds=/d,/e.")
 
 

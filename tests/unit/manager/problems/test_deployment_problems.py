@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.labels import STACK_LABEL
-from api.types.objects import Meta, NodeState
+from api.types.objects import Meta, NodeState, TaskState
 from api.types.stacks import Result
 from base.clock import NS, rfc3339nano
 from manager.problems.deployments import with_deployments
@@ -69,6 +69,21 @@ def test_a_problem_during_or_just_after_a_deployment_names_it(after_s):
 )
 def test_problems_unrelated_to_a_deployment_are_unchanged(problem, revisions):
     assert with_deployments(view(WEB, *revisions), [problem]) == [problem]
+
+
+@pytest.mark.parametrize(
+    ("desired", "drained_after_s", "is_blamed"),
+    [(TaskState.RUNNING, -600, False), (TaskState.SHUTDOWN, 10, False), (TaskState.SHUTDOWN, -600, True)],
+    ids=["waits for the node", "stopped by the drain", "drained before"],
+)
+def test_no_revision_is_blamed_for_a_drain(desired, drained_after_s, is_blamed):
+    node = make.node("n1")
+    node = replace(
+        node, spec=replace(node.spec, availability="drain"), meta=Meta(updated_at=NOW + drained_after_s * NS)
+    )
+    task = replace(make.task(WEB, 1, on="n1"), desired_state=desired)
+    (problem,) = with_deployments(view(WEB, task, FIRST, LAST, node), [site_down(20)])
+    assert ("rollback" in problem.hint) is is_blamed
 
 
 def down_since(after_s):
