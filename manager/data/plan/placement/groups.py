@@ -146,8 +146,8 @@ def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
     if unknown and plan.survey.silent:
         for service in group:
             service.record = replace(service.record, is_unconfirmed=service.before is None)
-        # When that node returns, it reports its volumes, but not its directories. A rollback must not wait for it.
-        paths = [] if plan.request.is_rollback else list(filter(is_path, unknown))
+        # When that node returns, it reports its volumes, but not its directories. An automatic rollback never asks.
+        paths = [] if plan.request.is_restore else list(filter(is_path, unknown))
         if named := [name for name in unknown if name in paths or copies.is_only_in_history(plan, name)]:
             text = f"{describe_place(named[0])} may be on {plan.node_names(plan.survey.silent)}, which did not respond"
             plan.refuse_unless_allowed(
