@@ -1,6 +1,7 @@
 """`shoal env` with real clones and Compose, on a swarm of one node. Results are read from the containers."""
 
 import json
+import re
 import signal
 import subprocess
 
@@ -398,3 +399,30 @@ def test_a_restoration_undoes_an_interrupted_change_of_a_secret_before_it(ann, w
     assert "the earlier token.bin is stored again" in ann.command(*words, "--timeout=5", status=1)
     assert (ann.read("worker", "/run/secrets/token"), ann.env("get", "token.bin")) == (b"first", "first")
     ann.deploy()
+
+
+TALKATIVE = """
+services:
+  migrate:
+    image: busybox
+    deploy: {mode: replicated-job}
+    command: [sh, -c, 'echo values: $$KEY $$DEPLOY_KEY $$MAIL_KEY $$(cat /run/secrets/token) $$MODE']
+    environment: {KEY: "${KEY}", DEPLOY_KEY: "${DEPLOY_KEY}"}
+    env_file: [private.env, tracked.env]
+    secrets: [token]
+secrets:
+  token: {file: token.txt}
+"""
+
+
+def test_the_output_of_a_job_has_no_private_value(ann):
+    ann.commit({"compose.yaml": TALKATIVE, "tracked.env": "MODE=production\n"})
+    ann.write({".env": "KEY=from-dot-env\n", "private.env": "MAIL_KEY=from-env-file\n", "token.txt": "from-secret\n"})
+    ann.environment["DEPLOY_KEY"] = "from-the-shell"
+    shown = "| values: <hidden> <hidden> <hidden> <hidden> production"
+    assert shown in ann.deploy()
+    ann.env("import")
+    assert shown in ann.deploy("--force-recreate")
+    output = ann.env("set", "KEY=from-the-swarm")
+    assert "| values: <hidden> " in output
+    assert not re.search(r"values: .*from-(the-swarm|env-file|secret)", output)

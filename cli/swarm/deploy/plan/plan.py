@@ -45,7 +45,12 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     lines: Sequence[str] = ()
     """As it is printed."""
     private_values: frozenset[str] = frozenset()
-    """To be hidden in the output of tasks."""
+    """The stored values, and the contents of secrets."""
+
+    @property
+    def hidden_values(self) -> frozenset[str]:
+        """Those to hide in the output of tasks."""
+        return self.private_values | self.stack.private_values
 
     @property
     def removed_names(self) -> list[str]:
