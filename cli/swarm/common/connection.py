@@ -3,14 +3,16 @@
 import argparse
 import contextlib
 import os
+from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
 from api.client.client import Client, Unreachable, segment
+from api.client.responses import decode
 from api.client.target import Target, resolve
 from api.errors import InvalidArgument, NotSupported, ShoalError
 from api.types.levels import OLDEST_RELEASE
-from api.types.system import Components
+from api.types.system import Components, SystemInfo
 from base.hostsocket import DEFAULT_HOST, DOCKER_SOCKET, SOCKET_DROP_IN
 from base.text import parse_release_series
 from cli import output
@@ -31,20 +33,38 @@ def connect(
     """`changes`: the command changes the swarm, so it names a remote target first. `is_for_one_host`: no other manager
     can stand in for that of a context. Without `needs_leader`, any manager that responds will do. Raises as `resolve`
     and as a request, and NotSupported for a daemon that is too old."""
+    probe = _choose_daemon(args, changes=changes, is_for_one_host=is_for_one_host, needs_leader=needs_leader)
+    with contextlib.ExitStack() as on_failure:
+        client = on_failure.enter_context(probe.client)
+        if not accepts_any_release:
+            _require_release(client, probe.version or _read_version(client))
+        on_failure.pop_all()
+    return client
+
+
+@contextlib.contextmanager
+def connect_with_info(args: argparse.Namespace, *, changes: bool) -> Iterator[tuple[Client, SystemInfo]]:
+    """As `connect`. The daemon's description costs no further round trip."""
+    probe = _choose_daemon(args, changes=changes, is_for_one_host=False, needs_leader=True)
+    with probe.client as client:
+        read_info = partial(client.request, "GET", "/info")
+        with client.read_ahead([] if probe.info else [partial(_read_version, client), read_info]):
+            _require_release(client, probe.version or _read_version(client))
+            info = decode(probe.info or call_first(read_info), SystemInfo)
+        yield client, info
+
+
+def _choose_daemon(
+    args: argparse.Namespace, *, changes: bool, is_for_one_host: bool, needs_leader: bool
+) -> failover.Probe:
+    """The probe has run only if there was a choice."""
     target = name_target_in_hints(args.host, args.context)
     if changes and (not target.is_local or (target.context and target.host != DEFAULT_HOST)):
         output.note(f"target: {target.name}")
         output.has_named_target = True
-    with contextlib.ExitStack() as on_failure:
-        if failover.has_managers(target) and not is_for_one_host:
-            probe = failover.choose_manager(target, needs_leader=needs_leader)
-            client, version = on_failure.enter_context(probe.client), probe.version
-        else:
-            client, version = on_failure.enter_context(Client(target)), None
-        if not accepts_any_release:
-            _require_release(client, version or _read_version(client))
-        on_failure.pop_all()
-    return client
+    if failover.has_managers(target) and not is_for_one_host:
+        return failover.choose_manager(target, needs_leader=needs_leader)
+    return failover.Probe(Client(target))
 
 
 def _read_version(client: Client) -> Components:

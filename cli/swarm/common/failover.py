@@ -48,7 +48,7 @@ class Probe:
         self.manager = manager or Manager(host=client.target.host)
         self.version: Components | None = None
         self.info = b""
-        """The response to `GET /info`."""
+        """The response to `GET /info`, if the probe has succeeded."""
         self.swarm = ManagerList()
         self.error: ShoalError | None = None
 
@@ -60,8 +60,8 @@ class Probe:
         read_nodes = partial(client.get, "/nodes", list[NodeView], filters={"role": ["manager"]})
         try:
             with client.read_ahead([read_version, read_info, *([read_nodes] if self.needs_leader else [])]):
-                self.version, self.info = read_version(), read_info()
-                info = decode(self.info, _Info).swarm
+                self.version, content = read_version(), read_info()
+                info = decode(content, _Info).swarm
                 nodes = read_nodes() if self.needs_leader else []
             if info is None or info.cluster is None:
                 raise NotInSwarm("it is not a swarm manager")
@@ -70,6 +70,7 @@ class Probe:
         except ShoalError as error:
             self.error = error
             return
+        self.info = content
         if not self.needs_leader:
             return
         if target.url.scheme == "ssh":

@@ -4,24 +4,25 @@ import argparse
 import contextlib
 import re
 from collections.abc import Sequence
+from functools import partial
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, ShoalError
 from api.types.labels import STACK_LABEL
 from api.types.stacks import StackHistory
 from api.types.swarm_views import ServiceView
+from api.types.system import SystemInfo
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project
-from cli.swarm.common.connection import connect
+from cli.swarm.common.connection import connect_with_info
 from cli.swarm.common.project import stores_values
-from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks import usedports
 from cli.swarm.deploy.checks.override import choose_project
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET
 from cli.swarm.deploy.deployment import Deployment
-from cli.swarm.deploy.flags import add_arguments, manager_info, read_options
+from cli.swarm.deploy.flags import add_arguments, read_options, require_manager
 from cli.swarm.deploy.lock import history_of, hold_lock, stack_path
 from cli.swarm.deploy.model import service_name
 from cli.swarm.deploy.options import FileOptions
@@ -30,6 +31,7 @@ from cli.swarm.deploy.plan.changes import ALLOW_UNKNOWN_LABELS
 from cli.swarm.deploy.plan.dataplan import parse
 from cli.swarm.deploy.swarm import Json, services_of
 from cli.swarm.deploy.translate import promotion
+from cli.swarm.deploy.translate.snapshot import read_snapshot
 from cli.swarm.deploy.values import requests
 from cli.swarm.deploy.values.reader import Reader
 
@@ -94,14 +96,15 @@ def main(words: Sequence[str]) -> str:
     if args.images_from is not None and (args.no_build or args.no_cache or args.pull):
         raise InvalidArgument(f"{promotion.FLAG} chooses the images: leave out --no-build, --no-cache and --pull")
     try:
-        with connect(args, changes=not args.dry_run) as client:
-            return _deploy(client, args)
+        with connect_with_info(args, changes=not args.dry_run) as (client, info):
+            return _deploy(client, info, args)
     except KeyboardInterrupt:
         raise Cancelled("interrupted. Deploy again to complete the deployment") from None
 
 
-def _deploy(client: Client, args: argparse.Namespace) -> str:
-    info, options = manager_info(client, args), read_options(args, FileOptions)
+def _deploy(client: Client, info: SystemInfo, args: argparse.Namespace) -> str:
+    require_manager(client, info, args)
+    options = read_options(args, FileOptions)
     project = choose_project(client, options, is_on_manager=is_on_manager(client, info))
     output.warn(git.describe_refusal(project.directory))
     name, config = _load_local(client, project, args)
@@ -109,10 +112,11 @@ def _deploy(client: Client, args: argparse.Namespace) -> str:
         raise InvalidArgument(f"{promotion.FLAG} names the stack itself: name the one whose images {name} should get")
     if args.name and config is not None:
         _refuse_second_copy(client, args, config)
-    with hold_lock(client, name, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
+    read = partial(read_snapshot, client, info, name)
+    with hold_lock(client, name, timeout_s=args.timeout, dry_run=args.dry_run, reads=[read]) as lock:
         # Only now, because the command that had the lock may have changed the values.
-        history = call_with_retries(lambda: client.get(f"{stack_path(name)}/revisions", StackHistory))
-        reader = None
+        snapshot = read()
+        history, reader = snapshot.history, None
         if history.has_values:
             reader = Reader(name, client.environment, requests.read(client, name), history, options)
             project, config = reader.project, reader.config
@@ -122,12 +126,12 @@ def _deploy(client: Client, args: argparse.Namespace) -> str:
         project.show_warnings()
         deployment = Deployment(client, name, lock, options)
         phases = FilePhases(client, info, project, config, deployment.planner, options, reader)
-        stack = phases.read(name, history)
+        stack = phases.read(name, snapshot)
         deployment.variables = phases.check(stack, history)
         with phases.build(stack) as builds:
-            changes = phases.plan(stack, history, builds)
+            changes, before = phases.plan(stack, history, builds)
             # Applies the plan, and waits for the verdict.
-            last_line = deployment.carry_out(changes, phases.revision, atomic=args.atomic)
+            last_line = deployment.carry_out(changes, phases.revision, before, atomic=args.atomic)
     phases.report_other_images()
     return last_line
 

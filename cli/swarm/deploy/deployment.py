@@ -2,7 +2,7 @@
 
 import contextlib
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -15,7 +15,7 @@ from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, Stac
 from api.types.swarm import ServiceSpec
 from api.types.takeover import VerdictOptions
 from cli import consent, output
-from cli.swarm.common.failover import has_managers, has_other_managers, replace_manager
+from cli.swarm.common.failover import has_managers, replace_manager
 from cli.swarm.deploy import questions
 from cli.swarm.deploy.apply import leaderverdict, leftstate, summary
 from cli.swarm.deploy.apply.driver import Driver
@@ -56,8 +56,9 @@ class Deployment:
         self.success = f"{name} is deployed"
         """The last line if all is well."""
 
-    def carry_out(self, plan: Plan, revision: RevisionBody, *, atomic: bool = False) -> str:
-        """Returns the last line for the user. Raises ShoalError if the deployment fails."""
+    def carry_out(self, plan: Plan, revision: RevisionBody, before: StackHistory, *, atomic: bool = False) -> str:
+        """Returns the last line for the user. Raises ShoalError if the deployment fails. `before`: with specs, read
+        under the lock and after any build."""
         options, confirmed = self._options, os.environ.get(confirmedplan.VARIABLE)
         # With the specs before and after, because the lines hide values, and have no settings of a new service.
         replaced = [plan.current[name].spec for name in sorted(plan.changed & plan.current.keys())]
@@ -68,7 +69,6 @@ class Deployment:
         if confirmed is not None:
             confirmedplan.require(confirmed, content, self._name)
         wait_for_jobs(self._client, plan, options.timeout)
-        before = history_of(self._client, self._name)
         unsettled = [] if self.planner.rollback_to else find_unsettled(before, plan.changed_specs())
         scope = Scope(plan, list_earlier_specs(before, unsettled), unsettled, partial(is_listening, self._client))
         revision.http_ports = list_http_ports(before, plan.stack)
@@ -77,16 +77,16 @@ class Deployment:
         evidence = self._try_and_confirm(plan, scope, before, prober, is_confirmed=options.yes or confirmed is not None)
         if evidence is not None:
             revision.worked, revision.statuses = evidence.worked, evidence.statuses
-        self._begin_revision(plan, revision, atomic=atomic)
-        submitter = Submitter(self._client, plan, self._lock.confirm, options)
-        rollout = Rollout(self._client, submitter, has_other_managers=has_other_managers(self._client.target))
-        driver = Driver(self._client, rollout, scope.list_terms(options.timeout, evidence, is_atomic=atomic), prober)
-        try:
-            with self._client.on_unavailable(partial(self._switch_managers, rollout)):
-                last_line = self._roll_out(driver, before)
-        except KeyboardInterrupt:
-            message = leftstate.describe_interruption(self._client, rollout, has_takeover=self._lock.has_takeover)
-            raise Cancelled(message) from None
+        self._describe_revision(plan, revision, atomic=atomic)
+        rollout = Rollout(self._client, Submitter(self._client, plan, self._lock.confirm, options))
+        terms = scope.list_terms(options.timeout, evidence, is_atomic=atomic)
+        with self._begin_revision(revision, rollout):
+            try:
+                with self._client.on_unavailable(partial(self._switch_managers, rollout)):
+                    last_line = self._roll_out(Driver(self._client, rollout, terms, prober), before)
+            except KeyboardInterrupt:
+                message = leftstate.describe_interruption(self._client, rollout, has_takeover=self._lock.has_takeover)
+                raise Cancelled(message) from None
         if self.planner.lost_safeguards:
             last_line += f", without {', '.join(self.planner.lost_safeguards)} (deploy again to restore that)"
         return last_line
@@ -113,22 +113,30 @@ class Deployment:
         scope.complete(evidence)
         return evidence
 
-    def _begin_revision(self, plan: Plan, revision: RevisionBody, *, atomic: bool) -> None:
+    def _describe_revision(self, plan: Plan, revision: RevisionBody, *, atomic: bool) -> None:
         revision.services, revision.removed = plan.changed_specs(), plan.removed_names
         revision.rollback_to, revision.data = self.planner.rollback_to, self.planner.data_request
         revision.allow_closed_ports = self._options.allow_broken_addresses
         revision.ignore_majority, revision.stopped = self._options.ignore_majority, sorted(plan.stopped)
         if not self._options.detach:
             revision.verdict = VerdictOptions(atomic=atomic, timeout_s=self._options.timeout)
-        self._lock.begin_revision(revision)
-        if marker := os.environ.get(confirmedplan.BEGUN_VARIABLE):
-            Path(marker).touch()
-        try:
-            self.store_values()
-        except ShoalError as error:
-            failure = to_record(list_lines(error), sorted(plan.changed))
-            self._lock.finish(ResultBody(result=Result.REVERTED, failure=failure))
-            raise
+
+    @contextlib.contextmanager
+    def _begin_revision(self, revision: RevisionBody, rollout: Rollout) -> Iterator[None]:
+        """Also stores the values. The block's rollout gets its first reads with the last of these changes."""
+        begin = partial(self._lock.begin_revision, revision)
+        with self._client.read_ahead([begin, rollout.read_next_states]):
+            begin()
+            if marker := os.environ.get(confirmedplan.BEGUN_VARIABLE):
+                Path(marker).touch()
+            with self._client.read_ahead([self.store_values, rollout.read_next_states]):
+                try:
+                    self.store_values()
+                except ShoalError as error:
+                    failure = to_record(list_lines(error), sorted(rollout.plan.changed))
+                    self._lock.finish(ResultBody(result=Result.REVERTED, failure=failure))
+                    raise
+                yield
 
     def _switch_managers(self, rollout: Rollout) -> None:
         """The lock's token is valid at each manager, and the caller repeats its request as after an election."""
@@ -147,13 +155,17 @@ class Deployment:
             if self._lock.has_takeover:
                 lines.append(leftstate.describe_takeover(self._name))
             raise Unavailable("\n".join(lines)) from None
-        if self._lock.has_takeover and self._lock.is_lost():
-            last_line = leaderverdict.read_verdict(self._client, self._name, self._lock.revision, self._options.timeout)
-            if last_line is not None:
-                return last_line
-        if isinstance(verdict, Fail):
-            raise self.restore(driver, verdict, self.explain_failure(driver, verdict), before)
-        return self.record_live(driver, verdict)
+        if not isinstance(verdict, Fail):
+            return self.record_live(driver, verdict)
+        if (last_line := self._read_leaders_verdict()) is not None:
+            return last_line
+        raise self.restore(driver, verdict, self.explain_failure(driver, verdict), before)
+
+    def _read_leaders_verdict(self) -> str | None:
+        """As `leaderverdict.read_verdict`. None also while this client has the lock."""
+        if not self._lock.has_takeover or not self._lock.is_lost():
+            return None
+        return leaderverdict.read_verdict(self._client, self._name, self._lock.revision, self._options.timeout)
 
     def record_live(self, driver: Driver, verdict: Verdict) -> str:
         """For a version that stays. Prints the summary, and returns the last line, or raises it for a broken one."""
@@ -183,8 +195,11 @@ class Deployment:
             ]
             result.result, result.failure = Result.SUBMITTED, to_record(lines, [])
             result.addresses = {address.name: address.state for address in verdict.addresses}
-        self._lock.finish(result)
-        self._clean_up()
+        # The managers refuse the result if the lock is lost, so it need not wait for that answer.
+        with self._client.read_ahead([self._lock.confirm, partial(self._finish, result)]):
+            if (last_line := self._read_leaders_verdict()) is not None:
+                return last_line
+            self._finish(result)
         for line in summary.format_report(rows):
             output.print_message(line)
         if self.planner.removed_safeguards and not self.planner.rollback_to:
@@ -259,15 +274,15 @@ class Deployment:
             lines.append(Line(f"the addresses of {self._name} work"))
         broken |= {address.name: address.state for address in verdict.broken}
         record = to_record([*recorded, *lines], rollout.list_unsent())
-        self._lock.finish(ResultBody(result=result, addresses=broken, failure=record))
-        self._clean_up()
+        self._finish(ResultBody(result=result, addresses=broken, failure=record))
         return Explained([*shown, *lines])
 
-    def _clean_up(self) -> None:
-        """Only with the lock: another deployment creates its secrets before its services. The next one tries again."""
-        read_history = partial(history_of, self._client, self._name)
-        reads = (self._lock.confirm, read_history, partial(list_versions, self._client, self._name))
-        with contextlib.suppress(ShoalError), self._client.read_ahead(reads):
-            self._lock.confirm()
-            kept = [spec for revision in read_history().revisions for spec in revision.services]
-            remove_old_versions(self._client, self._name, kept)
+    def _finish(self, result: ResultBody) -> None:
+        """Records the result, and removes old secrets and configs. If that fails, the next deployment does it."""
+        record, read_history = partial(self._lock.finish, result), partial(history_of, self._client, self._name)
+        with self._client.read_ahead([record, read_history, partial(list_versions, self._client, self._name)]):
+            record()
+            with contextlib.suppress(ShoalError):
+                kept = [spec for revision in read_history().revisions for spec in revision.services]
+                # Only with the lock: another deployment creates its secrets before its services.
+                remove_old_versions(self._client, self._name, kept, self._lock.confirm)

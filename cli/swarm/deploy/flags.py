@@ -55,11 +55,16 @@ def add_arguments(parser: Parser, *, can_detach: bool = True, is_nested: bool = 
 
 def manager_info(client: Client, args: argparse.Namespace) -> SystemInfo:
     """Also checks the arguments."""
+    info = call_first(partial(client.get, "/info", SystemInfo))
+    require_manager(client, info, args)
+    return info
+
+
+def require_manager(client: Client, info: SystemInfo, args: argparse.Namespace) -> None:
+    """Also checks the arguments."""
     if args.timeout <= 0:
         raise InvalidArgument(f"invalid --timeout {args.timeout}: it must be at least 1 second")
-    info = call_first(partial(client.get, "/info", SystemInfo))
     if not info.swarm.control_available or info.swarm.cluster is None:
         raise NotInSwarm(
             f"cannot deploy: {client.target.name} is not a swarm manager. Run docker swarm init, or use a manager"
         )
-    return info

@@ -7,7 +7,7 @@ import secrets
 import signal
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -51,10 +51,10 @@ class Lock:
 
     def acquire(self, timeout_s: float) -> None:
         """Raises Conflict if another deployment keeps the lock."""
-        body, poll = LockBody(token=self.token, holder=_describe_user()), Poll(timeout_s, POLL_S)
+        poll = Poll(timeout_s, POLL_S)
         while True:
             try:
-                call_with_retries(lambda: self._client.request("POST", f"{self._path}/lock", body))
+                call_with_retries(self.request)
                 break
             except Conflict as error:
                 if poll.expired:
@@ -62,6 +62,10 @@ class Lock:
                 poll.note(f"waiting: {error.message}")
             poll.pause()
         self._hold()
+
+    def request(self) -> None:
+        """One attempt of `acquire`."""
+        self._client.request("POST", f"{self._path}/lock", LockBody(token=self.token, holder=_describe_user()))
 
     def adopt(self, token: str) -> None:
         """For a lock that the leader has taken, with its revision."""
@@ -126,24 +130,35 @@ class Lock:
             except ShoalError as error:
                 output.warn(f"failed to record the result of this deployment: {error.message}")
 
-    def release(self) -> None:
+    def release(self, *, is_requested: bool = False) -> None:
+        """`is_requested`: a request for the lock may have succeeded unseen."""
         self._stop_renewals.set()
-        if self._held:
+        if self._held or is_requested:
             with contextlib.suppress(ShoalError), self._client.timeout(RELEASE_S):  # it also expires
                 self._client.request("DELETE", f"{self._path}/lock", token=self.token)
 
 
 @contextlib.contextmanager
-def hold_lock(client: Client, stack: str, *, timeout_s: float, dry_run: bool) -> Iterator[Lock]:
-    """Within the block, SIGTERM acts like Ctrl-C, so that a cancelled CI job releases the lock."""
-    lock = Lock(client, stack)
+def hold_lock(
+    client: Client, stack: str, *, timeout_s: float, dry_run: bool, reads: Sequence[Callable[[], object]] = ()
+) -> Iterator[Lock]:
+    """Within the block, SIGTERM acts like Ctrl-C, so that a cancelled CI job releases the lock.
+
+    `reads`: those with which the block begins, as for `Client.read_ahead`. They follow the first request for the lock,
+    and a second request discards their responses. So none is older than the lock.
+    """
+    lock, is_requested = Lock(client, stack), False
     handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        if not dry_run:
-            lock.acquire(timeout_s)
-        yield lock
+        with client.read_ahead(reads if dry_run else [lock.request, *reads]):
+            if not dry_run:
+                lock.acquire(timeout_s)
+            yield lock
+    except KeyboardInterrupt:
+        is_requested = not dry_run
+        raise
     finally:
-        lock.release()
+        lock.release(is_requested=is_requested)
         signal.signal(signal.SIGTERM, handler)
 
 

@@ -2,7 +2,7 @@
 
 import os
 import socket
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache, partial
 
@@ -62,8 +62,8 @@ from cli.swarm.deploy.translate.copies import copy_of
 from cli.swarm.deploy.translate.lookups import ImageLookups
 from cli.swarm.deploy.translate.projectpaths import describe_paths
 from cli.swarm.deploy.translate.promotion import Promotion, digest_arguments
+from cli.swarm.deploy.translate.snapshot import Snapshot
 from cli.swarm.deploy.translate.stack import translate
-from cli.swarm.deploy.translate.versions import versioning_of
 from cli.swarm.deploy.values import hint
 from cli.swarm.deploy.values.reader import Reader
 
@@ -104,15 +104,14 @@ class FilePhases:
         self.revision = RevisionBody()
         """What the phases have learned for the history."""
 
-    def read(self, name: str, history: StackHistory) -> Stack:
+    def read(self, name: str, snapshot: Snapshot) -> Stack:
         """Translates the selected services of the file into specs."""
-        client, info = self._client, self._info
-        with client.read_ahead([partial(services_of, client, name), partial(versioning_of, client, info, name)]):
-            self._before_build = current = services_of(client, name)
-            is_stopped = current and all(service.is_stopped for service in current.values())
-            if is_stopped and confirmedplan.STARTS_VARIABLE not in os.environ:
-                raise Conflict(f"nothing was deployed, because {name} is stopped. Run shoal start {name} first")
-            workstation = describe_workstation(client, self._project, info, name, current, history, self._options)
+        client, history = self._client, snapshot.history
+        self._before_build = current = snapshot.services
+        is_stopped = current and all(service.is_stopped for service in current.values())
+        if is_stopped and confirmedplan.STARTS_VARIABLE not in os.environ:
+            raise Conflict(f"nothing was deployed, because {name} is stopped. Run shoal start {name} first")
+        workstation = describe_workstation(client, self._project, self._info, name, snapshot, self._options)
         stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._options)
         if self._promotion is None:
             entries = self._selected_entries(stack).items()
@@ -126,7 +125,7 @@ class FilePhases:
                 service.force = True
                 service.plan_lines.append(f"give {spec.name} outbound traffic and its host's paths in this rehearsal")
         if self._reader is not None:
-            self.revision.uses = self._reader.find_uses(stack, workstation, history_of(self._client, name))
+            self.revision.uses = self._reader.find_uses(stack, workstation, history)
             self._planner.notes += self._reader.notes
             self._planner.lost_files = self._reader.lost_files
             self._planner.restricted_files = self._reader.restricted_files
@@ -175,12 +174,27 @@ class FilePhases:
             dry_run=self._options.dry_run,
         )
 
-    def plan(self, stack: Stack, history: StackHistory, builds: Mapping[str, str]) -> Plan:
-        """Compares the specs with the swarm, and prints the plan."""
-        current = services_of(self._client, stack.name)  # again, because a build may take minutes
+    def plan(self, stack: Stack, history: StackHistory, builds: Mapping[str, str]) -> tuple[Plan, StackHistory]:
+        """Compares the specs with the swarm, and prints the plan. Also returns the history after the builds."""
+        client, lookups = self._client, ImageLookups(self._client)
+        # Again, because a build may take minutes.
+        read_history: Callable[[], StackHistory] = (
+            partial(history_of, client, stack.name) if builds else lambda: history
+        )
+        read_services = partial(services_of, client, stack.name)
+        read_swarm = partial(_read_networks_and_nodes, client)
+        read_images = partial(images.prefetch_local_images, lookups, stack, builds)
+        read_volumes = partial(anonymous.prefetch_volumes_in_use, lookups, stack)
+        with client.read_ahead(
+            [read_history, read_services, read_swarm, read_images, partial(read_volumes, self._before_build)]
+        ):
+            history, current, (networks, stack.nodes) = read_history(), read_services(), read_swarm()
+            read_images()
+            read_volumes(current)
         absent = current.keys() - {service_name(stack.name, key) for key in self._config["services"]}
         orphans = _find_orphans(self._project, stack.name, absent)
-        self._complete_specs(stack, current, builds, [current[name] for name in orphans], history.warnings)
+        leaving = [current[name] for name in orphans]
+        self._complete_specs(lookups, stack, current, builds, networks, leaving, history.warnings)
         self._record_origin(stack, self._list_writable_copies(stack, history, current))
         entries = self._config["services"].values()
         awaited = {service_name(stack.name, key) for entry in entries for key in entry.get("depends_on") or ()}
@@ -215,7 +229,7 @@ class FilePhases:
             )
         if self._reader is None:
             self._mention_stored_values(history)
-        return changes
+        return changes, history
 
     def report_other_images(self) -> None:
         """After the deployment, because the last lines are those that people read."""
@@ -236,7 +250,8 @@ class FilePhases:
         known = images.find_known_digests(lookups, stack, current, builds)
         self._ask_registries(stack, known)
         kept = tags.find_kept(stack, {name: service.spec for name, service in current.items()})
-        return images.Digests(known, {tag: self._tags.find_digest(tag) for tag in known.keys() - kept})
+        followed = known.keys() - kept
+        return images.Digests(known, lambda tag: self._tags.find_digest(tag) if tag in followed else "")
 
     def _list_writable_copies(self, stack: Stack, history: StackHistory, current: Collection[str]) -> list[str]:
         """The copies to which the user has agreed. A file that is copied because git tracks it has no such consent."""
@@ -329,9 +344,11 @@ class FilePhases:
 
     def _complete_specs(
         self,
+        lookups: ImageLookups,
         stack: Stack,
         current: Mapping[str, Deployed],
         builds: Mapping[str, str],
+        networks: list[Network],
         leaving: list[Deployed],
         known_warnings: Collection[str],
     ) -> None:
@@ -343,11 +360,8 @@ class FilePhases:
             service.spec.name for service in stack.services if promotion and promotion.take_pulled_image(stack, service)
         }
         unpinned = replace(stack, services=[service for service in stack.services if service.spec.name not in taken])
-        lookups = ImageLookups(self._client)
         digests = self._find_digests(lookups, unpinned, current, builds)
         images.prefetch_digests(lookups, unpinned, current, builds, digests, pull=self._options.pull)
-        anonymous.prefetch_volumes_in_use(lookups, stack, current)
-        networks, nodes = _read_networks_and_nodes(self._client)
         if refusals := list(fixedsettings.find_network_refusals(stack, networks, known_warnings)):
             raise refusal("", refusals)
         exposure = Exposure(stack, current, networks)
@@ -380,7 +394,7 @@ class FilePhases:
         if self._options.dry_run or self._options.yes:  # no question will show them
             self._planner.notes += [text.removesuffix(".") for text in self._planner.hidden_files]
         self._planner.lost_outbound = exposure.lost_outbound
-        stack.nodes, stack.this_node = nodes, self._info.swarm.node_id
+        stack.this_node = self._info.swarm.node_id
         self._planner.notes += _fit_to_nodes(lookups, stack, current, networks)
 
     def _warn_about_service(self, service: StackService, before: Deployed | None) -> None:
@@ -481,16 +495,10 @@ def is_on_manager(client: Client, info: SystemInfo) -> bool:
 
 
 def describe_workstation(
-    client: Client,
-    project: Project,
-    info: SystemInfo,
-    stack: str,
-    current: Mapping[str, Deployed],
-    history: StackHistory,
-    options: FileOptions,
+    client: Client, project: Project, info: SystemInfo, stack: str, snapshot: Snapshot, options: FileOptions
 ) -> Workstation:
     is_manager = is_on_manager(client, info) and not options.no_project_mounts
-    specs = {name: service.spec for name, service in current.items()}
+    specs = {name: service.spec for name, service in snapshot.services.items()}
     mounts = (mount for spec in specs.values() for mount in spec.task_template.container_spec.mounts)
     return Workstation(
         read=project.read,
@@ -499,10 +507,10 @@ def describe_workstation(
         copy_of=cache(partial(_copy_from_project, project)),
         is_manager=is_manager,
         copies_writable=options.copy_project_mounts,
-        writable_copies=origin.find_writable_copies(history),
+        writable_copies=origin.find_writable_copies(snapshot.history),
         drops_unsupported=options.ignore_unsupported,
         bound=frozenset(mount.source for mount in mounts if mount.type == "bind" and is_manager),
-        versioning=versioning_of(client, info, stack),
+        versioning=snapshot.versioning,
         paths=describe_paths(client, project, stack, specs),
     )
 

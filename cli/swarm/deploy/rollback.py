@@ -115,7 +115,7 @@ def main(words: Sequence[str]) -> str:
                     f"a rollback would undo nothing of revision {last.number}, and a second one goes no further. To "
                     f"undo an earlier release, name a revision of shoal history {args.name}"
                 )
-            return deployment.carry_out(changes, RevisionBody(commit=target.commit, origin=source))
+            return deployment.carry_out(changes, RevisionBody(commit=target.commit, origin=source), history)
 
 
 def _fetch_secret_base_names(client: Client, stack: str, new_files: Sequence[File]) -> dict[str, str]:

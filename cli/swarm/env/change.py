@@ -4,7 +4,8 @@ import argparse
 import getpass
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 
 from msgspec.structs import replace
@@ -46,10 +47,13 @@ from cli.swarm.env.reading import stack_of
 
 
 def set_values(client: Client, args: argparse.Namespace) -> str:
-    stack, info = stack_of(client, args), manager_info(client, args)
+    stack = stack_of(client, args)
+    read_info, read_names = partial(manager_info, client, args), partial(requests.read_names, client, stack)
+    with client.read_ahead([read_info, read_names]):
+        info, listed = read_info(), read_names()
     # A question at the terminal must not hold the lock.
-    given = _read_arguments(args.names, requests.read_names(client, stack))
-    with hold_lock(client, stack, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
+    given = _read_arguments(args.names, listed)
+    with _hold_lock(client, info, stack, args) as lock:
         stored = requests.read(client, stack)
         wanted = {key: data for text, data in given for key in names.choose_keys(stored, text)}
         return _Change(client, stack, lock, stored, wanted, args).carry_out(info)
@@ -57,7 +61,7 @@ def set_values(client: Client, args: argparse.Namespace) -> str:
 
 def unset_values(client: Client, args: argparse.Namespace) -> str:
     stack, info = stack_of(client, args), manager_info(client, args)
-    with hold_lock(client, stack, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
+    with _hold_lock(client, info, stack, args) as lock:
         stored = requests.read(client, stack)
         files = [text.removeprefix("./") for text in args.names if stored.is_env_file(text.removeprefix("./"))]
         for file in files:
@@ -73,6 +77,17 @@ def unset_values(client: Client, args: argparse.Namespace) -> str:
             requests.write(client, stack, lock, ValuesBody(values=values, removed_files=files))
             lines.append(f"removed {', '.join(files)}. The earlier values stay until shoal history --clear {stack}")
         return "\n".join(lines)
+
+
+def _hold_lock(client: Client, info: SystemInfo, stack: str, args: argparse.Namespace) -> AbstractContextManager[Lock]:
+    """With the reads that precede the plan of a change."""
+    reads: list[Callable[[], object]] = [
+        partial(requests.read, client, stack),
+        partial(history_of, client, stack),
+        partial(fetch_versions, client, info, stack),
+        partial(services_of, client, stack),
+    ]
+    return hold_lock(client, stack, timeout_s=args.timeout, dry_run=args.dry_run, reads=reads)
 
 
 def _read_arguments(words: Sequence[str], listed: Stored) -> list[tuple[str, bytes]]:
@@ -226,7 +241,7 @@ class _Change:
             )
         plan = deployment.planner.plan(stack, current, [])
         self._refuse_failed_job(plan)
-        return deployment.carry_out(plan, revision, atomic=True)
+        return deployment.carry_out(plan, revision, history, atomic=True)
 
     def _refuse_failed_job(self, plan: Plan) -> None:
         """The wait would never end. A job that does not use the values would only fail again."""

@@ -23,7 +23,7 @@ from cli.swarm.deploy.lock import history_of, hold_lock
 from cli.swarm.deploy.model import Stack, Workstation, service_name
 from cli.swarm.deploy.options import FileOptions
 from cli.swarm.deploy.phases import describe_workstation
-from cli.swarm.deploy.swarm import services_of
+from cli.swarm.deploy.translate.snapshot import read_snapshot
 from cli.swarm.deploy.translate.stack import translate
 from cli.swarm.deploy.values import copies, renames, requests, templates, trust
 from cli.swarm.deploy.values.checkout import Checkout, list_secret_files
@@ -83,10 +83,8 @@ class _Import:
         return Project(self._stack, self._client.environment, files=files, env_files=env_files, profiles=profiles)
 
     def _workstation(self, project: Project) -> Workstation:
-        current = services_of(self._client, self._stack)
-        return describe_workstation(
-            self._client, project, self._info, self._stack, current, self._history, self._options
-        )
+        snapshot = read_snapshot(self._client, self._info, self._stack)
+        return describe_workstation(self._client, project, self._info, self._stack, snapshot, self._options)
 
     def _translate_local(self, files: Sequence[str]) -> list[ServiceSpec]:
         project = self._open_local(files, self._args.profile, self._args.env_file)

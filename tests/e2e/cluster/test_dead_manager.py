@@ -1,7 +1,9 @@
 """A laptop and a CI job keep working while the manager of their contexts is powered off, and then replace it."""
 
+import json
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -9,6 +11,7 @@ from lab.lab import running
 from tests.e2e.conftest import RUN
 from tests.support.laptop import SHOAL, Laptop
 from tests.support.sshlab import laptop_for
+from tests.support.waiting import until
 
 COMPOSE = """\
 services:
@@ -27,6 +30,13 @@ def deploy(client, version):
     (project / "compose.yaml").write_text(COMPOSE)
     (project / "Dockerfile").write_text(f"FROM busybox\nRUN echo {version} >/version\n")
     return client.run("env", "-C", "shop", SHOAL, "deploy", "shop")
+
+
+def deploy_watched(client, version, *, monitor):
+    service = {"image": "busybox", "command": ["sleep", "1d"], "stop_signal": "KILL", "labels": {"version": version}}
+    service["deploy"] = {"update_config": {"monitor": monitor}, "placement": {"constraints": ["node.hostname==m3"]}}
+    (client.directory / "watched.yaml").write_text(json.dumps({"services": {"app": service}}))
+    return client.shoal("deploy", "watched", "--file=watched.yaml")
 
 
 def running_version(laptop):
@@ -61,9 +71,16 @@ def test_a_laptop_and_a_ci_job_deploy_and_roll_back_without_the_first_manager(tm
         laptop.shoal("access", "add", "ci", "--stack=shop", "--yes", "-oci.dockercontext")
         for name in ("m1", "m2", "m3"):
             laptop.run("ip", "route", "add", "unreachable", lab.host(name).address)
-        # Without it, the missing ARP reply would be an error. A distant host that is off gives none.
-        laptop.run("ip", "neighbour", "replace", "10.98.0.1", "lladdr", "02:00:00:00:00:01", "dev", "eth0")
-        lab.power_off("m1")
+        deploy_watched(laptop, "first", monitor="100ms")
+        with ThreadPoolExecutor(1) as pool:
+            deployment = pool.submit(deploy_watched, laptop, "second", monitor="20s")
+            listing = ("docker", "ps", "--quiet", "--filter=label=version=second")
+            until(lambda: lab.run("m3", *listing).stdout.strip() or None, what="the new task", interval_s=0.5)
+            # Without it, the missing ARP reply would be an error. A distant host that is off gives none.
+            laptop.run("ip", "neighbour", "replace", "10.98.0.1", "lladdr", "02:00:00:00:00:01", "dev", "eth0")
+            lab.power_off("m1")
+            assert "instead of m1 (no response)" in deployment.result()
+        assert laptop.shoal("history", "watched").count("succeeded") == 2
 
         for name, client in (("laptop", laptop), ("ci", new_runner("runner", "ci.dockercontext"))):
             assert "instead of m1 (no response)" in deploy(client, name)

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import yaml
 
 from tests.simulation.system import compose
+from tests.simulation.system.accidents import only_reads
 from tests.simulation.system.loop import Process, Thread, current_process
 from tests.simulation.system.network import API_PORT, CLOSED
 from worker.engine.images import reference
@@ -178,11 +179,22 @@ class _Socket:
         return io.BufferedReader(_Reader(self))
 
     def _flush(self):
-        """The client begins to read, so its requests are complete. An accident of one meets all that it has sent."""
+        """The client begins to read, so its requests are complete."""
         requests, self._unsent = self._unsent, b""
         command = self._command = _COMMAND.get()
         command.refused = False
         command.round_trips += 1
+        starts = list(_REQUEST_LINE.finditer(requests)) if command.accident else []
+        # So that an accident can come between a change and the reads that follow it.
+        if len(starts) > 1 and not only_reads(starts[0][1].decode()):
+            self._send(command, requests[: starts[1].start()])
+            self._await_data()
+            requests = requests[starts[1].start() :]
+        if not self.closed:
+            self._send(command, requests)
+
+    def _send(self, command, requests):
+        """An accident of one request meets all of them."""
         lines = _REQUEST_LINE.findall(requests) if command.accident else []
         accidents = [command.accident(command, line.decode()) for line in lines]
         if "lose request" in accidents:
@@ -201,11 +213,14 @@ class _Socket:
     def recv(self, size):
         if self._unsent:
             self._flush()
+        self._await_data()
+        data, self._received = self._received[:size], self._received[size:]
+        return data
+
+    def _await_data(self):
         while not self._received and not self.closed:
             if not _wait(self._end.network.loop, lambda wake: setattr(self, "_wake", wake), self._timeout_s):
                 raise TimeoutError
-        data, self._received = self._received[:size], self._received[size:]
-        return data
 
     def close(self):
         self._end.close()

@@ -1,13 +1,19 @@
-"""Counts the round trips of unchanged deployments. `python -m tests.simulation.system.roundtrips` exits with 1 if they
-grow with the number of services."""
+"""Counts the round trips of deployments. `python -m tests.simulation.system.roundtrips CASE` exits with 1 if they
+differ from the expected ones."""
 
+import contextlib
 import sys
 from dataclasses import replace
 
 from tests.simulation.system.cases import play_case
-from tests.simulation.system.project import Project, Service
+from tests.simulation.system.project import STACK, Project, Service
 
-SMALL_MAX, GROWTH_MAX = 29, 5
+CASES = {}
+
+
+def case(function):
+    CASES[function.__name__] = function
+    return function
 
 
 def _make_five(number):
@@ -22,23 +28,58 @@ def _make_five(number):
     return [replace(service, monitor="100ms") if service.role != "job" else service for service in services]
 
 
-async def _play(user):
-    world, counts = user.world, []
-    for groups in (1, 3):
-        world.project = Project(tuple(service for number in range(groups) for service in _make_five(number)))
-        first = await world.shoal("deploy", "--allow-empty-volumes")
-        assert first.status == 0, first.output
-        requests = []
-        command = await world.shoal("deploy", "--no-build", accident=lambda _, line, seen=requests: seen.append(line))
-        assert command.status == 0, command.output
-        assert not any("/update" in line for line in requests), command.output
-        counts.append(command.round_trips)
-    small, large = counts
-    summary = f"{small} round trips with 5 services, and {large} with 15"
-    assert small <= SMALL_MAX, summary
-    assert large <= small + GROWTH_MAX, summary
+async def _count(world, *words, updates):
+    """Returns the round trips apart from the polls of a rollout, whose number depends on its time, and those polls."""
+    requests, polls = [], set()
+
+    def record(command, line):
+        if "/progress" in line and any("/update" in earlier for earlier in requests):
+            polls.add(command.round_trips)
+        requests.append(line)
+
+    command = await world.shoal(*words, accident=record)
+    assert command.status == 0, command.output
+    assert sum("/update" in line for line in requests) == updates, command.output
+    return command.round_trips - len(polls), len(polls)
+
+
+async def _deploy(world, services, **options):
+    world.project = Project(tuple(services), **options)
+    command = await world.shoal("deploy", "--prune", "--yes", "--allow-empty-volumes")
+    assert command.status == 0, command.output
+
+
+@case
+async def the_cases_of_the_benchmark(user):
+    """Five services without addresses, as in `benchmarks/distant.py`."""
+    world = user.world
+    services = [Service(f"s{number}", "worker", monitor="1s", uses_values=number == 2) for number in range(5)]
+    await _deploy(world, services, api_key="first")
+    counts = {"unchanged": await _count(world, "deploy", "--no-build", updates=0)}
+    services[2] = replace(services[2], setting=1)
+    world.project = replace(world.project, services=tuple(services))
+    counts["one line"] = await _count(world, "deploy", "--no-build", updates=1)
+    with contextlib.chdir(world.project_directory):
+        for words in (["env", "import", f"--stack={STACK}"], ["deploy"]):
+            command = await world.shoal(*words)
+            assert command.status == 0, command.output
+    counts["env set"] = await _count(world, "env", "set", f"--stack={STACK}", "API_KEY=second", updates=1)
+    assert {name: count for name, (count, _) in counts.items()} == {"unchanged": 12, "one line": 13, "env set": 12}, (
+        counts
+    )
+    assert all(polls <= 12 for _, polls in counts.values()), counts
     world.loop.stop()  # the checks after a case would take longer than it does
 
 
+@case
+async def unchanged_stacks_of_5_and_15_services_of_all_kinds(user):
+    counts = []
+    for groups in (1, 3):
+        await _deploy(user.world, [service for number in range(groups) for service in _make_five(number)])
+        counts += [(await _count(user.world, "deploy", *flags, updates=0))[0] for flags in (["--no-build"], [])]
+    assert counts == [16, 18, 18, 20], counts
+    user.world.loop.stop()
+
+
 if __name__ == "__main__":
-    sys.exit(play_case(_play))
+    sys.exit(play_case(CASES[sys.argv[1]]))

@@ -121,6 +121,16 @@ async def test_the_reads_behind_a_failure_are_made_again(daemon, name):
     await asyncio.to_thread(run)
 
 
+@pytest.mark.parametrize("name", ["breaks", "leaderless"])
+async def test_the_first_request_is_never_repeated(daemon, name):
+    def run():
+        with daemon.ahead(name, "a"), pytest.raises(Unavailable):
+            daemon.read(name)
+        assert daemon.seen.count(name) == 1
+
+    await asyncio.to_thread(run)
+
+
 def test_a_response_that_never_arrives_is_closed():
     """Otherwise the garbage collector may close its stream first, and Python 3.13 and later print that error."""
     connection = http.client.HTTPConnection("shoald")

@@ -36,6 +36,10 @@ class _Created(msgspec.Struct):
 def prepare(client: Client, submitter: Submitter) -> None:
     """Makes what the services of its plan need, and gives the plan the IDs of the new files."""
     plan = submitter.plan
+    moving = {move.giver: move.priorities for move in plan.moves if move.priorities}
+    priorities = {**plan.priorities, **moving}
+    if not (plan.locations or plan.networks or plan.files or priorities):
+        return
     submitter.confirm()
     if plan.locations:
         body = Locations(stack=plan.stack.name, locations=list(plan.locations))
@@ -47,8 +51,7 @@ def prepare(client: Client, submitter: Submitter) -> None:
         create = partial(_create, client, file.kind, file.spec)
         file_ids[file.kind, file.spec.name] = apply_once(create, partial(find_file_id, client, file))
     submitter.plan = replace(plan, file_ids=file_ids)
-    moving = {move.giver: move.priorities for move in plan.moves if move.priorities}
-    for name, labels in {**plan.priorities, **moving}.items():
+    for name, labels in priorities.items():
         submitter.submitted[name] = plan.interim_spec(name)
         call_with_retries(partial(_change_service, client, plan.current[name].id, partial(_with_labels, labels)))
 

@@ -3,7 +3,6 @@
 import contextlib
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from itertools import takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -14,6 +13,7 @@ from api.rules.rollout.state import Seen
 from api.rules.rollout.templates import is_same_template
 from api.types.progress import Phase
 from api.types.swarm_views import ServiceView
+from cli.swarm.common.failover import has_other_managers
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.apply.handover import removed_writer, unfinished_giver, wait_for_givers, wait_for_removed_writers
 from cli.swarm.deploy.apply.prepare import prepare, release_ports
@@ -30,9 +30,9 @@ the lock through another manager."""
 class Rollout:
     """It decides nothing. Its methods raise the managers' errors."""
 
-    def __init__(self, client: Client, submitter: Submitter, *, has_other_managers: bool = False) -> None:
+    def __init__(self, client: Client, submitter: Submitter) -> None:
         self._client, self._submitter = client, submitter
-        self._has_other_managers = has_other_managers
+        self._has_other_managers = has_other_managers(client.target)
         self.submitted = submitter.submitted
         self.waiting = list(self.plan.stack.services)
         self.watches: dict[str, Watch] = {}
@@ -54,7 +54,7 @@ class Rollout:
     def begin(self) -> None:
         """Everything but the creation and update of services. Removals come last, just before their successors."""
         prepare(self._client, self._submitter)
-        self._delete(self.plan.removed_first)
+        self.remove(self.plan.removed_first)
 
     def send_ready(self, ready: Collection[str]) -> bool:
         """`ready`: the services whose dependents may start. Returns whether any service was taken up."""
@@ -67,13 +67,21 @@ class Rollout:
             is_due = all(other in ready or other in keeping or self._stays(other) for other in service.after)
             if not is_due or self._awaits_taker(name, ready) or self._awaits_writer(service):
                 continue
-            if name not in states and self._is_unplanned(name):  # several of them share a round trip
-                following = (other.spec.name for other in self.waiting[self.waiting.index(service) :])
-                states = self._submitter.read_states(list(takewhile(self._is_unplanned, following)))
+            if name not in states:
+                states = self.read_next_states(self.waiting.index(service))
             self._submit(service, states.pop(name, None))
             if self.watches[name].sent:
                 states = {}
         return len(self.waiting) < count
+
+    def read_next_states(self, start: int = 0) -> dict[str, State]:
+        """In one round trip, of the waiting services from `start` to the first one that the plan sends."""
+        names = []
+        for service in self.waiting[start:]:
+            names.append(service.spec.name)
+            if not self._is_unplanned(service.spec.name):
+                break
+        return self._submitter.read_states([name for name in names if name in self.plan.current])
 
     def send_all(self, timeout_s: float) -> None:
         """For `--detach`. It waits only for earlier writers of data, and the label `shoal.after` orders the starts."""
@@ -151,9 +159,6 @@ class Rollout:
     def remove(self, names: Collection[str]) -> None:
         if names:
             self._submitter.confirm()
-        self._delete(names)
-
-    def _delete(self, names: Collection[str]) -> None:
         for name in list(names):
             with contextlib.suppress(NotFound):
                 call_with_retries(partial(self._client.request, "DELETE", f"/services/{self.plan.current[name].id}"))

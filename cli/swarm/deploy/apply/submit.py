@@ -99,7 +99,8 @@ class Submitter:
         )
         planned = call_with_retries(partial(self._as_stored, identifier, spec, built=service.build))
         self.submitted[spec.name] = planned
-        view = self._read_back(service, identifier, planned, None, sent=True)
+        view = call_with_retries(partial(self._fetch_service, identifier))
+        self._check_stored(service, view, planned, None, sent=True)
         change = ProgressRequest(
             template=view.spec["TaskTemplate"], iteration=job_iteration_of(view), sent=True, baseline=Baseline()
         )
@@ -121,6 +122,18 @@ class Submitter:
             replaces_tasks=spec.name in self.plan.replaced,
             awaits_members=self._ignore_majority or not changed,
         )
+        reads: list[Callable[[], object]] = [] if baseline.keeps_tasks else [partial(is_stuck, self._client, before)]
+        if spec.name in changed:  # a stuck service gets another spec, whose first request discards these responses
+            as_stored = partial(self._as_stored, current.id, spec, built=service.build)
+            reads += [as_stored, partial(self._fetch_service, current.id), self.confirm]
+        with self._client.read_ahead(reads):
+            return self._update_if_needed(service, spec, headers, (report, tasks, before), baseline)
+
+    def _update_if_needed(
+        self, service: StackService, spec: ServiceSpec, headers: dict[str, str], state: State, baseline: Baseline
+    ) -> Watch:
+        current, changed = self.plan.current[spec.name], self.plan.changed
+        report, tasks, before = state
         if baseline.keeps_tasks:
             stuck = needs_restart(report, tasks, changes_others=bool(changed))
         else:
@@ -140,11 +153,11 @@ class Submitter:
             task = spec.task_template
             spec = replace(spec, task_template=replace(task, force_update=task.force_update + 1))
         sent = spec.name in changed or stuck or (bool(headers) and not spec.mode.is_job)
-        planned = current.spec
+        planned, view = current.spec, before
         if sent:
             planned = call_with_retries(partial(self._as_stored, current.id, spec, built=service.build))
-            self._update(_Update(spec, planned, before, headers, service.build))
-        view = self._read_back(service, current.id, planned, before, sent=sent)
+            view = self._update(_Update(spec, planned, before, headers, service.build))
+        self._check_stored(service, view, planned, before, sent=sent)
         change = ProgressRequest(
             template=view.spec["TaskTemplate"],
             iteration=job_iteration_of(view),
@@ -162,12 +175,11 @@ class Submitter:
             is_awaited=is_awaited,
         )
 
-    def _read_back(
-        self, service: StackService, identifier: str, planned: ServiceSpec, before: ServiceView | None, *, sent: bool
-    ) -> ServiceView:
+    def _check_stored(
+        self, service: StackService, view: ServiceView, planned: ServiceSpec, before: ServiceView | None, *, sent: bool
+    ) -> None:
         """Raises InvalidArgument if the managers have stored something else. Also promotes a version that needs no
         canary."""
-        view = call_with_retries(partial(self._fetch_service, identifier)) if sent or before is None else before
         if service.build and sent:
             _check_build(view)
         # A rollback that changes only labels or the count must not promote a canary that was waiting before it.
@@ -176,10 +188,9 @@ class Submitter:
         )
         if not self.plan.stack.is_from_file and CANARY in service.spec.labels and has_new_template:
             with contextlib.suppress(Conflict):  # no canary waits
-                call_with_retries(partial(self._client.request, "POST", f"/services/{identifier}/promote"))
+                call_with_retries(partial(self._client.request, "POST", f"/services/{view.id}/promote"))
         if not is_rolled_back(view):
             self.require_planned(view, planned)
-        return view
 
     def _as_stored(self, identifier: str, spec: ServiceSpec, *, built: bool) -> ServiceSpec:
         """The spec in the form in which the managers store it. Raises InvalidArgument if they would refuse it."""
@@ -212,24 +223,27 @@ class Submitter:
         deployed = services_of(self._client, self.plan.stack.name).get(name)
         return deployed.id if deployed is not None else None
 
-    def _update(self, update: _Update) -> None:
-        """Sends it until it is stored. A response can be lost, and the swarm's loops and other commands also write to
-        a service, and so change its version."""
+    def _update(self, update: _Update) -> ServiceView:
+        """Sends it until it is stored, and returns the service afterwards. A response can be lost, and the swarm's
+        loops and other commands also write to a service, and so change its version."""
         for tries in itertools.count(1):
             try:
-                call_with_retries(partial(self._send, update))
-                return
+                view = call_with_retries(partial(self._send, update))
+                break
             except NotFound, Unavailable, Explained:
                 raise
             except ShoalError as error:
                 if tries == TRIES or not isinstance(error, OutOfSequence):
                     raise InvalidArgument(f"cannot update service {update.spec.name}: {error.message}") from None
+        return view or call_with_retries(partial(self._fetch_service, update.before.id))
 
-    def _send(self, update: _Update) -> None:
-        """Everything is decided from one read, whose version the request names."""
-        view = self._fetch_service(update.before.id)
+    def _send(self, update: _Update) -> ServiceView | None:
+        """Everything is decided from one read, whose version the request names. Returns the service with the update,
+        or None if that read has failed."""
+        read = partial(self._fetch_service, update.before.id)
+        view = read()
         if update.may_be_stored and self._is_stored(update, view):
-            return
+            return view
         name, stored = update.spec.name, to_deployed(view)
         planned_from = self.plan.current[name]
         # The update replaces the whole spec, so it would undo changes that the plan has not shown.
@@ -239,15 +253,22 @@ class Submitter:
         self.confirm()
         self.submitted[name] = update.planned
         path, version = f"/services/{view.id}/update", view.version.index
-        try:
-            self._client.request("POST", path, spec, update.headers, version=version, localImage=update.built)
-        except Unavailable, Internal:
-            update.may_be_stored = True
-            raise
-        except ShoalError:
-            if not update.may_be_stored:
-                del self.submitted[name]
-            raise
+        send = partial(
+            self._client.request, "POST", path, spec, update.headers, version=version, localImage=update.built
+        )
+        with self._client.read_ahead([send, read]):
+            try:
+                send()
+            except Unavailable, Internal:
+                update.may_be_stored = True
+                raise
+            except ShoalError:
+                if not update.may_be_stored:
+                    del self.submitted[name]
+                raise
+            with contextlib.suppress(ShoalError):  # its error must not repeat the update
+                return read()
+        return None
 
     def _changed_since_plan(self, name: str, changes: list[str]) -> Explained:
         stack = self.plan.stack

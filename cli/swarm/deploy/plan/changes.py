@@ -1,7 +1,7 @@
 """Compares a stack with the swarm, and has the manager check all changes before the first one is made."""
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -23,7 +23,7 @@ from api.types.swarm_views import NodeView, ServiceView, SpecView
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks import fixedsettings
 from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
-from cli.swarm.deploy.model import IMAGE_ID, File, StackService
+from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
 from cli.swarm.deploy.plan import moves, plantext
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.progress import is_stuck
@@ -46,18 +46,15 @@ class Comparison:
         self._client, self.stack, self.current = client, draft.stack, draft.current
         self.notes: list[str] = []
         self._ids: dict[tuple[str, str], str] = {}
-        file_reads = (partial(find_file_id, client, file) for file in self.stack.files)
-        with client.read_ahead([self._missing_networks, *file_reads]):
+        with client.read_ahead(list_first_reads(client, self.stack)):
             networks, files = self._missing_networks(), self._missing_files()
         self.draft = replace(
             draft, networks=networks, files=files, file_ids=self._ids, moves=moves.find_moves(self.stack, self.current)
         )
 
     def _missing_networks(self) -> list[NetworkCreate]:
-        names = [*self.stack.external_networks, *(network.name for network in self.stack.networks)]
-        listed = self._client.get("/networks", list[Network], filters={"name": names}) if names else []
-        existing = {network.name: network for network in listed}
-        for name in names:
+        existing = {network.name: network for network in _find_networks(self._client, self.stack)}
+        for name in _list_network_names(self.stack):
             if name in existing and existing[name].scope != "swarm":
                 if name in self.stack.external_networks:
                     raise InvalidArgument(
@@ -264,13 +261,30 @@ class Comparison:
             yield PlannedChange(verb="remove", kind="services", ref=self.current[name].id)
 
 
+def list_first_reads(client: Client, stack: Stack) -> list[Callable[[], object]]:
+    """Those with which a `Comparison` begins, for `Client.read_ahead`."""
+    return [partial(_find_networks, client, stack), *(partial(find_file_id, client, file) for file in stack.files)]
+
+
+def _list_network_names(stack: Stack) -> list[str]:
+    return [*stack.external_networks, *(network.name for network in stack.networks)]
+
+
+def _find_networks(client: Client, stack: Stack) -> list[Network]:
+    names = _list_network_names(stack)
+    return client.get("/networks", list[Network], filters={"name": names}) if names else []
+
+
 def find_file_id(client: Client, file: File) -> str | None:
     listed = client.get(f"/{file.kind}s", list[SpecView], filters={"name": [file.spec.name]})
     return next((stored.id for stored in listed if stored.spec["Name"] == file.spec.name), None)
 
 
-def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec]) -> None:
-    """Of secrets and configs. A version stays while a service, its previous spec or one of `kept` needs it."""
+def remove_old_versions(
+    client: Client, stack: str, kept: Sequence[ServiceSpec], confirm: Callable[[], None] = lambda: None
+) -> None:
+    """Of secrets and configs. A version stays while a service, its previous spec or one of `kept` needs it. `confirm`
+    is called before any is removed, and raises an error to prevent that."""
     needed = {file for spec in kept for file in files_of(spec)}
     old = [
         (kind, stored.id, stored.spec["Name"])
@@ -278,7 +292,12 @@ def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec])
         for stored in views
         if (kind, stored.spec["Name"]) not in needed
     ]
-    services = client.request("GET", "/services") if old else b""
+    if not old:
+        return
+    read_services = partial(client.request, "GET", "/services")
+    with client.read_ahead([confirm, read_services]):
+        confirm()
+        services = read_services()
     for kind, identifier, name in old:
         if identifier.encode() not in services and f'{name}"'.encode() not in services:  # a label has only the name
             with contextlib.suppress(ShoalError):  # a canary's promoted spec needs it

@@ -1,6 +1,7 @@
 """Makes and prints the plan of a deployment, a rollback, or the restore after a failure."""
 
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -33,7 +34,7 @@ from cli.swarm.deploy.plan import (
     substitute,
     withdrawals,
 )
-from cli.swarm.deploy.plan.changes import Comparison
+from cli.swarm.deploy.plan.changes import Comparison, list_first_reads
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.revert import Present, Revert
 from cli.swarm.deploy.plan.withdrawals import BACKED_UP, DISPOSED, Withdrawal
@@ -104,14 +105,16 @@ class Planner:
         `removed`: the services that may be removed before the rollout. `orphans`: the present services that are not in
         the file, whether they are removed or not. `is_restore`: it undoes a deployment that has just failed.
         """
+        leaving = sorted({*orphans, *removed, *removed_last})
+        self.data_request = self._describe_data(stack, leaving, [*removed, *removed_last], is_restore=is_restore)
+        request_data = partial(dataplan.request_plan, self._client, stack.name, self.data_request)
         try:
-            data = self._plan_data(
-                stack, sorted({*orphans, *removed, *removed_last}), [*removed, *removed_last], is_restore=is_restore
-            )
-            heirs = dataplan.find_heirs(data, stack)
-            first, last = self._order_removals(stack, current, heirs, removed, removed_last, is_restore=is_restore)
-            self._refuse_data(data, stack, dataplan.order_handovers(data, stack, current))
-            changes, refusals, notes = self._checked_changes(stack, current, first, last)
+            with self._client.read_ahead([request_data, *list_first_reads(self._client, stack)]):
+                data = self._apply_data(stack, request_data())
+                heirs = dataplan.find_heirs(data, stack)
+                first, last = self._order_removals(stack, current, heirs, removed, removed_last, is_restore=is_restore)
+                self._refuse_data(data, stack, dataplan.order_handovers(data, stack, current))
+                changes, refusals, notes = self._checked_changes(stack, current, first, last)
             if refusals:
                 early = replacement.refused_together(stack, current, [name for name in last if name in removed])
                 if early:
@@ -191,9 +194,8 @@ class Planner:
         self.warn([*(note for note in standing if digest_note(note) not in (known or ())), *self.notes])
         self.notes, self.standing_notes, self.known_warnings = [], [], None
 
-    def _plan_data(self, stack: Stack, leaving: list[str], removed: list[str], *, is_restore: bool) -> DataPlan:
-        """Asks the managers, and puts their placement into the specs."""
-        self.data_request = DataRequest(
+    def _describe_data(self, stack: Stack, leaving: list[str], removed: list[str], *, is_restore: bool) -> DataRequest:
+        return DataRequest(
             services=[
                 DataService(
                     spec=service.spec,
@@ -212,7 +214,9 @@ class Planner:
             allow_empty=self._options.allow_empty_volumes,
             allow_empty_volumes=self._options.empty_volumes,
         )
-        data = dataplan.request_plan(self._client, stack.name, self.data_request)
+
+    def _apply_data(self, stack: Stack, data: DataPlan) -> DataPlan:
+        """Puts the managers' placement into the specs. Returns their plan with the user's consents."""
         if self._options.return_to_data:
             self.data_request = dataplan.with_returns(self.data_request, data, self._options.return_to_data)
             data = dataplan.request_plan(self._client, stack.name, self.data_request)

@@ -7,7 +7,9 @@ others: a later update of a service would roll out what its name stands for.
 import contextlib
 import json
 import secrets
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cache, partial
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -17,7 +19,7 @@ from api.types.swarm import BUILD_REPOSITORY
 from cli.swarm.common.compose import Project
 from cli.swarm.deploy.model import pinned_image, service_name, with_default_tag
 from cli.swarm.deploy.swarm import Deployed
-from cli.swarm.deploy.translate.lookups import local_image
+from cli.swarm.deploy.translate.lookups import ImageLookups, local_image
 
 SERVICE_LABEL: Final = "com.docker.compose.service"
 
@@ -56,9 +58,7 @@ def build_images(
             project.build({name: changes[name] for name in repeated}, [*options, "--quiet"])
         yield private
     finally:
-        for name in private.values():
-            with contextlib.suppress(ShoalError):
-                _remove_image_name(client, name)
+        _remove_image_names(client, private.values())
 
 
 def _find_builder(client: Client, image: str) -> str:
@@ -109,8 +109,21 @@ def find_repeated_builds(services: Mapping[str, Any], options: Sequence[str]) ->
     return repeated
 
 
-def _remove_image_name(client: Client, name: str) -> None:
+def _remove_image_names(client: Client, names: Collection[str]) -> None:
     """An image goes with its last name, so that stays while a service or its rollback needs the image."""
-    image = local_image(client, name)
-    if image is not None and (len(image.repo_tags) > 1 or image.id.encode() not in client.request("GET", "/services")):
-        client.request("DELETE", f"/images/{quote(name, safe=':')}", noprune=True)
+    lookups = ImageLookups(client)
+    lookups.prefetch_local_images(names)
+    read_services = cache(partial(client.request, "GET", "/services"))
+    removed: Counter[str] = Counter()
+    removals = []
+    for name in names:
+        with contextlib.suppress(ShoalError):
+            if (image := lookups.find_local_image(name)) is None:
+                continue
+            if len(image.repo_tags) - removed[image.id] > 1 or image.id.encode() not in read_services():
+                removed[image.id] += 1
+                removals.append(partial(client.request, "DELETE", f"/images/{quote(name, safe=':')}", noprune=True))
+    with client.read_ahead(removals):  # nobody else uses these names, so a removal may be repeated
+        for remove in removals:
+            with contextlib.suppress(ShoalError):
+                remove()

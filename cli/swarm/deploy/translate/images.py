@@ -1,7 +1,7 @@
 """Chooses the exact image of each service, so that all its tasks run the same one."""
 
 import copy
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -57,12 +57,16 @@ def choose_published(
             service.build, service.is_published = False, True
 
 
+def prefetch_local_images(lookups: ImageLookups, stack: Stack, builds: Mapping[str, str]) -> None:
+    names = {service.spec.labels[IMAGE] for service in stack.services}
+    lookups.prefetch_local_images(builds.get(with_default_tag(name), name) for name in sorted(names))
+
+
 def find_known_digests(
     lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str]
 ) -> dict[str, str]:
     """By tag, the digest that a service of the stack or the manager has for it."""
     names = {service.spec.labels[IMAGE] for service in stack.services}
-    lookups.prefetch_local_images(builds.get(with_default_tag(name), name) for name in sorted(names))
     known = {}
     for name in names:
         if with_default_tag(name) not in builds and (local := lookups.find_local_image(name)) is not None:
@@ -76,8 +80,8 @@ class Digests(NamedTuple):
 
     known: Mapping[str, str] = {}
     """For a service that has none of its own."""
-    present: Mapping[str, str] = {}
-    """The registries' present ones, for the services that follow their tag."""
+    find_present: Callable[[str], str] = lambda tag: ""
+    """The registry's present one, if the services follow their tag. It may wait for the registry."""
 
 
 def prefetch_digests(
@@ -162,7 +166,7 @@ def pin(
     digest = digests.known.get(with_default_tag(name), digest)
     known = known or (digest and f"{name}@{digest}")
     if known and not pull:
-        _set_image(service, _follow_tag(lookups, service.spec, known, digests.present.get(with_default_tag(name), "")))
+        _set_image(service, _follow_tag(lookups, service.spec, known, digests.find_present(with_default_tag(name))))
         return ""
     try:
         pinned = f"{name}@{lookups.resolve_digest(name)}"

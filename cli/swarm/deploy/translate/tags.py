@@ -79,7 +79,7 @@ class PresentTags:
     def find_digest(self, tag: str) -> str:
         """Empty unless the registry names it in time. A late response does not give two services different ones."""
         if tag not in self._chosen:
-            self._chosen[tag] = self._await_digest(tag)
+            self._chosen.setdefault(tag, self._await_digest(tag))  # another thread may have chosen meanwhile
         return self._chosen[tag]
 
     def describe(self, specs: Iterable[ServiceSpec]) -> list[str]:
