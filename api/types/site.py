@@ -216,6 +216,8 @@ class SiteReport(Api, kw_only=True):
     """The services with local data of which there is no backup."""
     scheduled: list[str] = []
     """Those of them that wait for their first backup."""
+    exposed: list[str] = []
+    """The services whose data has no backup on another disk, as for the problem `unprotected-data`."""
     held: list[str] = []
     """The services that wait for the rest of a restore."""
 

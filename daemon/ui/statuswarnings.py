@@ -20,7 +20,8 @@ class StatusWarning(Api, kw_only=True):
 class StatusWarnings(Api, kw_only=True):
     warnings: list[StatusWarning] = []
     failed_data: list[str] = []
-    """As in `SiteReport`. The managers have one problem for all of them, which names no service."""
+    exposed: list[str] = []
+    """Both as in `SiteReport`. For each, the managers have one problem, which belongs to no service."""
 
 
 async def fetch_warnings(api: AsyncClient) -> StatusWarnings:
@@ -34,4 +35,4 @@ async def fetch_warnings(api: AsyncClient) -> StatusWarnings:
     for stack, text in describe_mixtures(reports).items():
         names = [report.name for report in reports if report.stack == stack]
         warnings.append(StatusWarning(about="commits", what=text, services=names))
-    return StatusWarnings(warnings=warnings, failed_data=site.failed_data)
+    return StatusWarnings(warnings=warnings, failed_data=site.failed_data, exposed=site.exposed)

@@ -32,6 +32,7 @@ def report(view: View, now: int = 0) -> SiteReport:
         directories=backuppolicy.list_directories(view),
         unprotected=sorted({name for row in missing if row.state in (NO_BACKUP, SCHEDULED) for name in row.services}),
         scheduled=sorted({name for row in missing if row.state == SCHEDULED for name in row.services}),
+        exposed=unprotected.list_exposed(view),
         held=sorted(service.spec.name for service in services if service.id in held),
     )
     if backup is not None:

@@ -63,6 +63,11 @@ def find_problems(view: View, now: int) -> Iterator[Problem]:
     yield problem if is_old else as_warning(problem)
 
 
+def list_exposed(view: View) -> list[str]:
+    """The names of the services with data that has no backup on another disk."""
+    return sorted({exposure.service.spec.name for exposure in _list_exposures(view)})
+
+
 def _needs_backup_of_project_path(service: Service) -> bool:
     mounts = service.spec.task_template.container_spec.mounts
     needed = (mount for mount in mounts if backuppolicy.needs_backup(service, mount))

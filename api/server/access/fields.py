@@ -212,7 +212,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "site.SiteReport": Fields(
         "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held "
         "Unchecked MissingData PendingData EarlierData StopBackups RemovedServices Directories IsDeclined "
-        "FailedData",
+        "FailedData Exposed",
         BuildError=mask_error,
         DataError=mask_error,
         Waiting=mask_error,

@@ -335,6 +335,8 @@ export class Model {
     const ofSite =
       found.find(({ key }) => key === "site-backup/data") ?? found.find(({ key }) => key === "site-backup");
     if (ofSite) ofSite.services = failed;
+    const unprotected = found.find(({ key }) => key === "unprotected-data");
+    if (unprotected) unprotected.services = this.status?.Exposed ?? [];
     for (const { About: about, What: what, Cure: cure, Services: services } of this.status?.Warnings ?? []) {
       const text = about === "backup" ? what[0].toUpperCase() + what.slice(1) : what;
       found.push({ tone: "warn", about, text, cure, services, href: about === "backup" ? "#/volumes" : null });

@@ -209,7 +209,7 @@ export function volumeList({ model, readOnly }, { service = "", stack = "", load
         Volumes.map((each) => [
           el("td.long", { "data-label": "Volume or path" }, nameOf(each)),
           each.NodeID ? el("a", { href: `#/node/${each.NodeID}` }, each.Node) : "unknown",
-          sizes.has(key(each)) ? bytes(sizes.get(key(each))) : "not measured",
+          sizes.has(key(each)) ? el("span.state", null, bytes(sizes.get(key(each)))) : "not measured",
           usersOf(each).flatMap((slot, at) => [at > 0 && ", ", user(slot)]),
           site || each.Backup?.Time ? lastSnapshot(each) : "unknown",
           each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",

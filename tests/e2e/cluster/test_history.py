@@ -114,7 +114,7 @@ async def test_a_canary_is_promoted_and_a_failed_one_is_explained(lab: Lab, tab:
     swarm.create(spec("app", container={"Mounts": mounts}, **two))
     swarm.running("app", 2)
     await tab.click("table a", "app")
-    await tab.until("document.querySelector('section[aria-label^=Volumes]')?.innerText.includes('app-data')")
+    await tab.until("document.querySelector('section[aria-label^=Data]')?.innerText.includes('app-data')")
     await tab.click("summary", "Edit labels")
     await tab.fill("textarea", "shoal.canary=1")
     await tab.click("button", "Save labels")

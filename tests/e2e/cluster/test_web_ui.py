@@ -200,3 +200,31 @@ async def test_a_move_is_offered_only_where_it_is_possible(swarm_lab: Lab, brows
         await tab.click("dialog button", "Move")
         swarm.until(lambda: [task["NodeID"] for task in swarm.tasks("free", "running")] == [target], "free", "the move")
     swarm_lab.docker("m1", "service", "rm", "free", "pinned")
+
+
+async def test_a_task_stays_with_its_volume_on_the_busier_node(swarm_lab: Lab, browser: Browser) -> None:
+    def create(name: str, *flags: str) -> None:
+        flags += ("-q", f"--name={name}", "--stop-grace-period=1s")
+        swarm_lab.docker("m1", "service", "create", *flags, "busybox", "sleep", "1d")
+
+    swarm = Swarm(swarm_lab, "m1")
+    create("old_db", f"--label={STACK_LABEL}=old", "--mount=src=old_rows,dst=/data")
+    (first,) = swarm.running("old_db", 1)
+    create("load", "--replicas=2", f"--constraint=node.id=={first['NodeID']}")
+    with serve_web_ui(swarm_lab.socket("m1")) as link:
+        tab = await browser.open(link)
+        await tab.go("service/old_db")
+        await tab.click("button", "Replace all tasks")
+        await tab.click("dialog button", "Replace")
+        await tab.until("!document.querySelector('dialog')")
+        swarm.until(lambda: swarm.running("old_db", 1)[0]["ID"] != first["ID"], "old_db", "another task")
+        assert swarm.running("old_db", 1)[0]["NodeID"] == first["NodeID"]
+
+        await tab.go("stack/old")
+        await tab.click("button", "Stop")
+        await tab.click("dialog button", "Stop")
+        await tab.until_in(".outcome", "Stopped.")
+        await tab.click("button", "Start")
+        await tab.until_in(".outcome", "Started.")
+        assert swarm.running("old_db", 1)[0]["NodeID"] == first["NodeID"]
+    swarm_lab.docker("m1", "service", "rm", "old_db", "load")

@@ -68,6 +68,10 @@ async def test_all_data_is_listed_with_its_snapshot_or_the_reason_for_none(api, 
         snapshot = api.ok("GET", "/swarm/volumes", service="shop_lite")["Volumes"][0]["Backup"]["Snapshot"]
         await until_row(tab, str(file), "kB", snapshot[:8])
 
+        await tab.go("stack/shop")
+        await tab.until_in("section[aria-label=Problems]", "the repository is on the same disk")
+
+        await tab.go("volumes")
         shutil.move(repository, tmp_path / "away")
         await tab.click("button[aria-label='Back up shop_db.1']")
         await until_row(tab, str(directory), "backup failed")
