@@ -1,4 +1,4 @@
-"""Refuses services that the managers could not hold. Pure.
+"""Refuses services that the managers could not hold.
 
 Only growth is refused, so a service that an earlier release has stored beyond a limit can still be changed and scaled
 down.
@@ -24,6 +24,8 @@ class _Demand(NamedTuple):
     """The most tasks that a spec can come to without another request."""
 
     tasks: int = 0
+    held_tasks: int = 0
+    """What a stored service asks for beyond the limit gets no task, and so takes no memory."""
     bytes: int = 0
     setting: str = ""
     """What has set the number."""
@@ -47,27 +49,45 @@ def check_size(spec: ServiceSpec) -> None:
     raise InvalidArgument(f"the service's spec is too large ({size} bytes, at most {SPEC_BYTES_MAX}){''.join(causes)}")
 
 
-def check_capacity(view: View, spec: ServiceSpec, before: Service | None) -> None:
-    """Raises InvalidArgument."""
-    nodes = len(view.by_id(Node))
-    new, old = _demand_of(spec, nodes), _Demand() if before is None else _demand_of(before.spec, nodes)
-    if new.tasks > max(old.tasks, REPLICAS_MAX):
-        raise InvalidArgument(f"{new.setting} must be at most {REPLICAS_MAX}, not {new.tasks}")
-    if new.tasks <= old.tasks and new.bytes <= old.bytes:
-        return
-    others = [_demand_of(other.spec, nodes) for other in view.all(Service) if before is None or other.id != before.id]
-    tasks = sum(min(demand.tasks, REPLICAS_MAX) for demand in (new, *others))
-    if new.tasks > old.tasks and tasks > TASKS_MAX:
-        raise InvalidArgument(
-            f"the swarm's services would have {tasks} replicas in total, and can have at most {TASKS_MAX}. "
-            "Scale down or remove other services first"
-        )
-    if new.bytes > old.bytes and (size := new.bytes + sum(other.bytes for other in others)) > TASKS_BYTES_MAX:
-        raise InvalidArgument(
-            f"each of the service's {new.tasks} replicas has a copy of its spec of {new.bytes // new.tasks} bytes. The "
-            f"swarm's tasks would take {size} bytes, and can take at most {TASKS_BYTES_MAX}. Use fewer replicas, or "
-            "move large values into configs"
-        )
+class Capacity:
+    """Measures each stored spec once. Otherwise each service of a large stack would encode all the others again."""
+
+    def __init__(self) -> None:
+        self._nodes = 0
+        self._measured: dict[str, tuple[ServiceSpec, _Demand]] = {}
+        """By service. The store replaces a spec and never changes it, so the same object has the same demand."""
+
+    def check(self, view: View, spec: ServiceSpec, before: Service | None) -> None:
+        """Raises InvalidArgument."""
+        nodes = len(view.by_id(Node))
+        new, old = _demand_of(spec, nodes), _Demand() if before is None else _demand_of(before.spec, nodes)
+        if new.tasks > max(old.tasks, REPLICAS_MAX):
+            raise InvalidArgument(f"{new.setting} must be at most {REPLICAS_MAX}, not {new.tasks}")
+        if new.tasks <= old.tasks and new.bytes <= old.bytes:
+            return
+        others = self._list_demands(view, nodes, skipped="" if before is None else before.id)
+        tasks = new.held_tasks + sum(other.held_tasks for other in others)
+        if new.tasks > old.tasks and tasks > TASKS_MAX:
+            raise InvalidArgument(
+                f"the swarm's services would have {tasks} replicas in total, and can have at most {TASKS_MAX}. "
+                "Scale down or remove other services first"
+            )
+        if new.bytes > old.bytes and (size := new.bytes + sum(other.bytes for other in others)) > TASKS_BYTES_MAX:
+            raise InvalidArgument(
+                f"each of the service's {new.tasks} replicas has a copy of its spec of {new.bytes // new.tasks} bytes. "
+                f"The swarm's tasks would take {size} bytes, and can take at most {TASKS_BYTES_MAX}. Use fewer "
+                "replicas, or move large values into configs"
+            )
+
+    def _list_demands(self, view: View, nodes: int, *, skipped: str) -> list[_Demand]:
+        known = self._measured if nodes == self._nodes else {}
+        self._nodes, self._measured = nodes, {}
+        for key, service in view.by_id(Service).items():
+            entry = known.get(key)
+            if entry is None or entry[0] is not service.spec:
+                entry = service.spec, _demand_of(service.spec, nodes)
+            self._measured[key] = entry
+        return [demand for key, (_, demand) in self._measured.items() if key != skipped]
 
 
 def _demand_of(spec: ServiceSpec, nodes: int) -> _Demand:
@@ -82,5 +102,5 @@ def _demand_of(spec: ServiceSpec, nodes: int) -> _Demand:
         if (schedule := schedule_or_none(spec.labels)) is not None:
             counts[f"label {CRONJOB}replicas"] = schedule.replicas or 0
     setting = max(counts, key=counts.__getitem__)
-    # What a stored service asks for beyond the limit gets no task, and so takes no memory.
-    return _Demand(counts[setting], min(counts[setting], REPLICAS_MAX) * task_bytes(spec), setting)
+    held = min(counts[setting], REPLICAS_MAX)
+    return _Demand(counts[setting], held, held * task_bytes(spec), setting)

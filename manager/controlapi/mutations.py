@@ -21,7 +21,7 @@ from manager import operations as ops
 from manager import suspension
 from manager.autoscaler.decide import keep_replica_count
 from manager.controlapi import networks, ports, secrets, validate
-from manager.controlapi.capacity import check_capacity, check_size
+from manager.controlapi.capacity import Capacity, check_size
 from manager.controlapi.defaults import with_defaults
 from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.hostclaims import check_hosts
@@ -56,6 +56,7 @@ class Mutations:
 
     def __init__(self, store: Store, members: RaftMembers, new_token: Callable[[bytes], str]) -> None:
         self._store = store
+        self._capacity = Capacity()
         self._members = members
         self._new_token = new_token
 
@@ -85,7 +86,7 @@ class Mutations:
             if batch.view.service_named(spec.name) is not None:
                 raise Conflict(f"name conflicts with an existing object: service {spec.name} already exists")
             resolved_spec = secrets.with_variables(batch.view, networks.with_networks(batch.view, spec))
-            check_capacity(batch.view, resolved_spec, None)
+            self._capacity.check(batch.view, resolved_spec, None)
             networks.check_ingress(batch.view, resolved_spec)
             secrets.check_references(batch.view, resolved_spec)
             ports.check_free(batch.view.all(Service), resolved_spec, "")
@@ -110,7 +111,7 @@ class Mutations:
             if operation.roll_back:
                 _check_service_version(service, operation.version)
                 before = revisions.rolled_back(batch.view, service, batch.now)
-                check_capacity(batch.view, before.spec, service)
+                self._capacity.check(batch.view, before.spec, service)
                 networks.check_ingress(batch.view, before.spec)
                 secrets.check_references(batch.view, before.spec)
                 check_routes(batch.view, before.spec, service.id, batch.now)
@@ -127,7 +128,7 @@ class Mutations:
             if spec.mode.name != service.spec.mode.name:
                 raise NotSupported("service mode change is not allowed")
             spec = secrets.with_variables(batch.view, networks.with_networks(batch.view, spec))
-            check_capacity(batch.view, spec, service)
+            self._capacity.check(batch.view, spec, service)
             networks.check_ingress(batch.view, spec)
             secrets.check_references(batch.view, spec)
             ports.check_free(batch.view.all(Service), spec, service.id)

@@ -48,7 +48,8 @@ def has_run_with(service: Planned, name: str) -> bool:
 
 def nodes_with_volume(plan: Plan, name: str, group: Sequence[Planned]) -> set[str]:
     """A copy that is in use counts before the others."""
-    of_members = [member.volume_set for other in plan.services if other not in group for member in other.sets.values()]
+    others = (other for other in plan.with_members if other not in group)
+    of_members = [member.volume_set for other in others for member in other.sets.values()]
     if nodes := {volume_set.node_id for volume_set in of_members if name in volume_set.volumes}:
         return nodes  # a sidecar may run beside any member
     rows = [row for row in plan.copies_of(name) if plan.view.get(Node, row.node_id) is not None]

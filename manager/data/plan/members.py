@@ -64,10 +64,11 @@ def _check_dropped_label(plan: Plan, service: Planned) -> None:
     """A new service without the label counts its replicas from 1, whichever member has the current data."""
     if service.before is not None:
         return
-    continued = {member.volume_set.id for other in plan.services for member in other.sets.values()}
     for volume_set in plan.view.all(VolumeSet):
         membership = volume_set.membership
-        if membership is None or not membership.is_outdated or volume_set.id in continued:
+        if membership is None or not membership.is_outdated:
+            continue
+        if any(member.volume_set.id == volume_set.id for other in plan.with_members for member in other.sets.values()):
             continue
         owner = membership.owner
         is_replaced = owner.service in plan.request.leaving or plan.view.service_named(owner.service) is None

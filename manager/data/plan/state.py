@@ -109,6 +109,8 @@ class Plan:
         self.services = [
             self._plan_service(data_service) for data_service in (*request.services, *self._scaled_services())
         ]
+        self.with_members = [service for service in self.services if service.sets]
+        """Those of `services` that have members' volume sets."""
         self._by_name = {service.name: service for service in self.services}
         self._copies: dict[str, list[SwarmVolume]] = {}
         for row in survey.copies:

@@ -18,6 +18,7 @@ from manager.store.store import ACTIONS_MAX
 from manager.throttle import STEP_TASKS
 from tests.simulation.services.scenarios import Scenario, spec_of
 from tests.simulation.services.specs import with_image, with_replicas
+from tests.support.calls import counted_calls
 
 NOWHERE = "node.labels.pool==none"
 MILLION = 1_000_000
@@ -69,6 +70,17 @@ def test_services_together_have_a_limit(swarm: Scenario) -> None:
     swarm.create(spec_of())
     with pytest.raises(InvalidArgument, match="30001 replicas in total"):
         swarm.update(with_replicas, 2)
+
+
+def test_a_new_service_does_not_measure_all_the_others_again(swarm: Scenario) -> None:
+    for number in range(10):
+        swarm.create(spec_of(name=f"s{number}", replicas=0))
+    with counted_calls("manager/controlapi") as calls:
+        swarm.create(spec_of())
+        swarm.create(spec_of(name="other"))
+        first = calls["_demand_of"]
+        swarm.create(spec_of(name="third"))
+    assert calls["_demand_of"] - first == 2, "the new one, and the one before it"
 
 
 def test_a_service_that_was_stored_beyond_the_limit_can_be_changed_scaled_down_and_removed(swarm: Scenario) -> None:
