@@ -192,8 +192,6 @@ class Stack(msgspec.Struct, kw_only=True):
     """The deployment waits for the tasks, so one that no node can run fails it."""
     allows_unknown_labels: bool = False
     """A new label that is a near miss of one of Shoal's is no reason for a refusal."""
-    private_values: set[str] = set()
-    """Those of the file's variables that git does not have, once they have been checked."""
     nodes: list[NodeView] = []
     """Those of the swarm, once they have been read."""
     this_node: str = ""

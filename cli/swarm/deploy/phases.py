@@ -140,6 +140,10 @@ class FilePhases:
             self._project, self._config, stack, current, history, allowed
         )
         self._planner.notes += notes
+        # The planner has them for the restoration too.
+        self._planner.private_values |= checkouts.list_private_values(
+            self._project, self._config, self._variables, self._values
+        )
         grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._options.build_arg)
         self._planner.notes += grants.warn_of_new_hosts(self._client, self._info, stack, current)
         self._planner.notes += usedports.check(self._client, stack, current, is_allowed=self._options.allow_used_ports)

@@ -41,7 +41,7 @@ _OF_ADDRESSES: Final = (Code.ADDRESS_BROKEN, Code.RENAMED_BROKEN, Code.GIVES_ERR
 def explain(client: Client, driver: Driver, reasons: Sequence[Reason], *, has_flags: bool = True) -> list[Line]:
     """`has_flags`: the command takes those of a deployment."""
     rollout, facts = driver.rollout, driver.state.terms.services
-    private_values = rollout.plan.hidden_values
+    private_values = rollout.plan.private_values
     lines: list[Line] = []
     last: list[Line] = []
     for reason in reasons:

@@ -58,7 +58,7 @@ class JobOutput:
                 self._ended.add(name)
             if is_due or has_ended:
                 with contextlib.suppress(ShoalError, ValueError), self._client.timeout(READ_S):
-                    new = self._read_job(name, watch, rollout.plan.hidden_values, has_ended=has_ended)
+                    new = self._read_job(name, watch, rollout.plan.private_values, has_ended=has_ended)
                     lines.extend((name, line) for line in new)
         return lines
 

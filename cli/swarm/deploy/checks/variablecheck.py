@@ -9,7 +9,6 @@ from api.types.stacks import SetVariable, StackHistory
 from cli.swarm.common.compose import MARKED, Project
 from cli.swarm.deploy import origin
 from cli.swarm.deploy.checks import unset, variables
-from cli.swarm.deploy.checks.checkouts import list_private_values
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET, Comparison, Sources
 from cli.swarm.deploy.model import Stack, service_name
 from cli.swarm.deploy.refusals import refusal
@@ -33,8 +32,7 @@ def check_variables(
     history: StackHistory,
     allowed: Collection[str],
 ) -> Checked:
-    """`allowed`: the variables that the user has unset on purpose. Sets `Stack.private_values`. Raises
-    InvalidArgument."""
+    """`allowed`: the variables that the user has unset on purpose. Raises InvalidArgument."""
     last = history.variables
     deployed = {service.spec.name for service in stack.services}
     selected = {key for key in config["services"] if service_name(stack.name, key) in deployed}
@@ -78,7 +76,6 @@ def check_variables(
     # A first record would lack what the running services outside this deployment have as empty.
     is_partial = accepted is None and not deployed.issuperset(current)
     recorded = variables.record(sources, last or [], selected)
-    stack.private_values = list_private_values(project, config, recorded, sources.values)
     return Checked(recorded, None if is_partial else sorted(empty), comparison.notes, sources.values)
 
 

@@ -45,12 +45,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     lines: Sequence[str] = ()
     """As it is printed."""
     private_values: frozenset[str] = frozenset()
-    """The stored values, and the contents of secrets."""
-
-    @property
-    def hidden_values(self) -> frozenset[str]:
-        """Those to hide in the output of tasks."""
-        return self.private_values | self.stack.private_values
+    """Those to hide in the output of tasks."""
 
     @property
     def removed_names(self) -> list[str]:

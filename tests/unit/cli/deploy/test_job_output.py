@@ -44,7 +44,7 @@ class Swarm:
             id="j", sent=sent, is_awaited=True, planned=spec, change=SimpleNamespace(old_tasks=["old"])
         )
         seen = SimpleNamespace(progress=SimpleNamespace(phase=phase))
-        plan = SimpleNamespace(hidden_values=PRIVATE)
+        plan = SimpleNamespace(private_values=PRIVATE)
         rollout = SimpleNamespace(seen={"migrate": seen}, watches={"migrate": watch}, plan=plan)
         return [line for _, line in self.output.read(rollout, self.now, is_last=False)]
 
