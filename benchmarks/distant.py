@@ -4,7 +4,7 @@
 is a swarm of one node behind the same relay. A time is that of the command, and only Shoal's waits for the result. The
 CPU time is that of the client with the programs that it starts.
 
-Aims: an unchanged deployment of five services without builds has at most 25 round trips, and one of fifteen at most
+Aims: an unchanged deployment of five services without builds has at most 12 round trips, and one of fifteen at most
 five more.
 """
 
