@@ -85,7 +85,7 @@ async def test_a_blocked_command_occupies_no_default_thread(stacks, pipe, verb):
     async with asyncio.TaskGroup() as group:
         command = group.create_task(getattr(stacks, verb)("shop", pipe.file))
         async with pipe.blocking():
-            assert await asyncio.wait_for(asyncio.to_thread(int, "1"), 10) == 1
+            assert await asyncio.wait_for(asyncio.to_thread(int, "1"), DEADLINE_S) == 1
             command.cancel()
             await pipe.reader_gone()
 

@@ -7,6 +7,7 @@ import pytest
 
 from tests.integration.shoald import running
 from tests.support.deploy import Project
+from tests.support.waiting import DEADLINE_S
 from tests.support.web_ui import create_service, open_web_ui
 
 pytestmark = pytest.mark.root
@@ -22,7 +23,7 @@ def api():
 
 
 async def until_row(tab, *texts):
-    await tab.until(f"{ROWS}.some((row) => {json.dumps(texts)}.every((text) => row.includes(text)))", 60)
+    await tab.until(f"{ROWS}.some((row) => {json.dumps(texts)}.every((text) => row.includes(text)))", DEADLINE_S)
 
 
 async def test_all_data_is_listed_with_its_snapshot_or_the_reason_for_none(api, tmp_path):
@@ -64,7 +65,7 @@ async def test_all_data_is_listed_with_its_snapshot_or_the_reason_for_none(api, 
         await tab.click("button[aria-label='Snapshots shop_lite.1']")
         await tab.until_text("shoal volume restore shop_lite")
         await tab.click("button[aria-label='Back up shop_lite.1']")
-        await tab.until("document.body.innerText.match(/shoal volume restore shop_lite/g).length === 2", 60)
+        await tab.until("document.body.innerText.match(/shoal volume restore shop_lite/g).length === 2", DEADLINE_S)
         snapshot = api.ok("GET", "/swarm/volumes", service="shop_lite")["Volumes"][0]["Backup"]["Snapshot"]
         await until_row(tab, str(file), "kB", snapshot[:8])
 
