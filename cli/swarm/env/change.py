@@ -27,7 +27,7 @@ from cli.swarm.deploy.apply.interruptions import find_interrupted
 from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.flags import manager_info, read_options
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock
-from cli.swarm.deploy.masking import list_texts
+from cli.swarm.deploy.masking import select_private
 from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.revert import has_same_tasks, is_migration
@@ -228,7 +228,7 @@ class _Change:
         deployment = Deployment(self._client, self._stack, self._lock, read_options(self._args, Options))
         deployment.planner.declared_in = history.revisions[-1].number if history.revisions else 1
         values = [*self._before.view.values, *self._values]
-        deployment.planner.private_values = list_texts(value.data for value in values)
+        deployment.planner.private_values = select_private((value.name, value.data) for value in values)
         deployment.store_values = partial(self._write, self._values)
         earlier = [self._before.latest.get(key, Value(file=key[0], name=key[1])) for key in self._keys]
         passwords = find_passwords(history.present, self._before, earlier)

@@ -211,7 +211,6 @@ def test_loopback_ports_and_the_network_of_the_host(lab: Lab, tmp_path: Path) ->
     project.write({"compose.yaml": NETWORKS})
     output = project.deploy("net")
     assert "run net_host on this manager" in output
-    assert "net_db: a port on a loopback address opens on every node" in output
     assert "net_host: ports has no effect" in output
     assert fetch("m1", f"{lab.host('m2').address}:18082")
     assert len({fetch(host, f"{lab.host(host).address}:18081") for host in HOSTS}) == 1

@@ -18,6 +18,7 @@ from cli.swarm.common import git
 from cli.swarm.common.compose import Project
 from cli.swarm.deploy.checks import privatevalues
 from cli.swarm.deploy.checks.privatevalues import SECRET, PrivateField
+from cli.swarm.deploy.masking import select_private
 from cli.swarm.deploy.model import Stack, service_name
 from cli.swarm.deploy.notes import Loss
 from cli.swarm.deploy.swarm import Json
@@ -141,12 +142,14 @@ def list_private_values(
 ) -> set[str]:
     """Returns the values that git does not have: those from untracked files, and from the shell, as in CI."""
     untracked = _find_untracked(project.directory, {variable.file for variable in variables} - {""})
-    found = set()
+    found = []
     for variable in variables:
         if not variable.file or variable.file in untracked:
-            entry = config["services"].get(variable.service, {})
-            found.add(((entry.get("environment") or {}) if variable.service else values).get(variable.name) or "")
-    return found
+            source = values
+            if variable.service:
+                source = config["services"].get(variable.service, {}).get("environment") or {}
+            found.append((variable.name, source.get(variable.name)))
+    return select_private(found)
 
 
 def _find_untracked(root: Path, names: set[str]) -> set[str]:

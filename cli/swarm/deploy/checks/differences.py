@@ -50,7 +50,6 @@ MAIL_ADDRESS: Final = (
     "may run on any of several nodes, and sends mail from the address of that node, unlike under Compose. Constrain it "
     "to the node that your SPF and reverse DNS records name"
 )
-LOOPBACK: Final = "a port on a loopback address opens on every node, and not only on this one"
 LOOPBACK_LOST: Final = (
     "had a port on a loopback address, but now uses the host's network, where the program chooses its addresses. "
     "Let it listen on 127.0.0.1, or other hosts may reach it"
@@ -192,8 +191,6 @@ def _warn_about_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, H
         return
     if _reads_socket(spec) and not spec.mode.on_each_node:
         yield SOCKET
-    if any(not port.on_host and _is_on_loopback(spec, port) for port in ports):
-        yield LOOPBACK
     is_anywhere = not spec.mode.on_each_node and not constraints_of(spec)
     if uses_host_network(spec) and is_anywhere and VOLUMES not in spec.labels:
         yield ANY_NODE

@@ -18,7 +18,7 @@ from cli import output
 from cli.swarm.common.compose import contains_home
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.lock import history_of
-from cli.swarm.deploy.masking import list_texts
+from cli.swarm.deploy.masking import select_private
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
 from cli.swarm.deploy.notes import Loss, digest_note, group_notes
 from cli.swarm.deploy.options import Options
@@ -152,7 +152,7 @@ class Planner:
         names = [service.spec.name for service in stack.services]
         taken_over = {name: set(data.gained.get(name, ())) for name in names}
         givers = {name: dataplan.find_givers(data, stack, name) for name in names}
-        self.private_values |= list_texts(file.spec.data for file in stack.files if file.kind == "secret")
+        self.private_values |= select_private(("", file.spec.data) for file in stack.files if file.kind == "secret")
         changes = replace(changes, private_values=frozenset(self.private_values))
         return replace(changes, lines=lines, taken_over=taken_over, givers=givers, locations=data.locations)
 

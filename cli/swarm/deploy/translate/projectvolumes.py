@@ -118,7 +118,7 @@ class ProjectVolumes:
     def objection(self, use: Use) -> str:
         """Returns why a directory without files must not become a volume, or an empty directory."""
         if use.state is PathState.MISSING and not use.may_create:
-            return "its mount does not set bind.create_host_path"
+            return "its mount does not set bind.create_host_path. Set that, or create the directory"
         # The managers refuse a change from one of these volumes to another, and say how to copy the data.
         is_changed = use.is_writable and use.present == "project"
         if use.present not in ("", "tmpfs") and not is_changed:

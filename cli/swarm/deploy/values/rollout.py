@@ -12,7 +12,7 @@ from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
 from api.types.values import Value
 from cli.swarm.common.retry import call_with_retries
-from cli.swarm.deploy.masking import list_texts
+from cli.swarm.deploy.masking import select_private
 from cli.swarm.deploy.model import File
 from cli.swarm.deploy.notes import Loss
 from cli.swarm.deploy.plan.revert import is_migration
@@ -53,7 +53,7 @@ class ValuesOfRollback:
         """To be stored again."""
         self.notes = [f"{describe_key(value.key)}: is rolled back to its earlier value" for value in self.returned]
         stored = stored.with_values(self.returned)
-        self.private_values = list_texts(value.data for value in stored.view.values)
+        self.private_values = select_private((value.name, value.data) for value in stored.view.values)
         # No job runs again, so a job keeps its spec.
         others = [spec for spec in specs if not is_migration(spec)]
         patch = Patch(others, stored.latest, stored, fetch_versions(client, info, stack), history.present)

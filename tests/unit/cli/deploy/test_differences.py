@@ -30,7 +30,6 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
 @pytest.mark.parametrize(
     ("keys", "text"),
     [
-        ({"ports": [PORT | {"host_ip": "127.0.0.1"}]}, differences.LOOPBACK),
         ({"volumes": [SOCKET]}, differences.SOCKET),
         ({"network_mode": "host"}, differences.ANY_NODE),
         ({"extra_hosts": ["host.docker.internal=host-gateway"]}, differences.OWN_NODE),
@@ -49,6 +48,7 @@ def test_a_udp_port_in_the_mesh_is_only_for_ipv4(port: dict, warns: bool) -> Non
 def test_an_ordinary_file_gets_no_warning() -> None:
     database = {"healthcheck": CHECK, "security_opt": ["label=disable"], "networks": {"n": None}}
     web = {"ports": [PORT], "depends_on": {"db": {"condition": "service_started"}}, "networks": {"n": None}}
+    database["ports"] = [PORT | {"published": "5432", "host_ip": "127.0.0.1"}]
     web["volumes"] = [{"type": "volume", "source": "v", "target": "/v", "bind": {"selinux": "z"}}]
     top = {"networks": {"n": {"driver": "bridge"}}, "volumes": {"v": {}}}
     stack, findings = stack_of({"db": database, "web": web}, **top)

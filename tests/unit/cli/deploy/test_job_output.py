@@ -10,8 +10,21 @@ from api.types.progress import Phase
 from api.types.swarm import ReplicatedJob, ServiceMode, ServiceSpec
 from cli.swarm.deploy.apply import joboutput
 from cli.swarm.deploy.apply.joboutput import LINES_MAX, WIDTH_MAX, JobOutput
+from cli.swarm.deploy.masking import select_private
 
-PRIVATE = {"s3cret.(key", "s3cret.(key-and-more\n", "first line of a key\r\nsecond line of a key", "shop", ""}
+PRIVATE = select_private(
+    [
+        ("MAIL", "s3cret.(key"),
+        ("", b"s3cret.(key-and-more\n"),
+        ("", b"first line of a key\r\nsecond line of a key"),
+        ("DB_PASSWORD", "qwerty"),
+        ("HOOK", "https://chat.example.com/T01/xKq7Lm"),
+        ("API_KEY", "shop"),
+        ("UNSET", None),
+        *(("SETTING", value) for value in ("production", "postgres:5432", "https://shop.example.com", "Europe/Berlin")),
+    ]
+)
+SETTINGS = "production cannot reach postgres:5432 for https://shop.example.com in Europe/Berlin"
 
 
 class Swarm:
@@ -84,8 +97,11 @@ def test_a_job_that_does_not_run_again_prints_nothing(swarm):
         ("cannot reach postgres://app:pw@db/shop", "cannot reach postgres://<hidden>@db/shop"),
         ("x" * (WIDTH_MAX - 8) + "s3cret.(key", "x" * (WIDTH_MAX - 8) + "<hidden>"),
         ("migrated 3 tables of shop", "migrated 3 tables of shop"),
+        ("qwerty, and https://chat.example.com/T01/xKq7Lm", "<hidden>, and <hidden>"),
+        ("GET /?k=s3cret.%28key", "GET /?k=<hidden>"),
+        (SETTINGS, SETTINGS),
     ],
-    ids=["values", "a line of a value", "a login", "at the end of a long line", "a short value"],
+    ids=["values", "a line", "a login", "a long line", "a short value", "by name or form", "encoded", "settings"],
 )
 def test_private_values_are_hidden(swarm, line, shown):
     assert swarm.write(f"{line}\n") == [f"| {shown}"]
