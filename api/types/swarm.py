@@ -346,6 +346,11 @@ class ReplicatedJob(Spec, frozen=True, kw_only=True):
     total_completions: int | None = None
     """Number of tasks with a good end."""
 
+    def with_defaults(self) -> ReplicatedJob:
+        concurrent = 1 if self.max_concurrent is None else self.max_concurrent
+        completions = concurrent if self.total_completions is None else self.total_completions
+        return ReplicatedJob(max_concurrent=concurrent, total_completions=completions)
+
 
 class GlobalJob(Spec, frozen=True, kw_only=True):
     pass

@@ -192,12 +192,10 @@ def _normalize_mode(mode: ServiceMode) -> ServiceMode:
 
 def _normalize_job(job: ReplicatedJob) -> ReplicatedJob:
     """With the defaults filled in, as clients expect."""
-    concurrent = 1 if job.max_concurrent is None else job.max_concurrent
-    completions = concurrent if job.total_completions is None else job.total_completions
-    for what, count in (("Maximum concurrent", concurrent), ("Total completed", completions)):
-        if count < 0:
+    for what, count in (("Maximum concurrent", job.max_concurrent), ("Total completed", job.total_completions)):
+        if count is not None and count < 0:
             raise InvalidArgument(f"{what} jobs must be non-negative")
-    return ReplicatedJob(max_concurrent=concurrent, total_completions=completions)
+    return job.with_defaults()
 
 
 def _task_template(task: TaskSpec) -> None:

@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from api.rules.specs.specdiff import describe_file_differences, with_same_run
 from api.types.base import Api
 from api.types.stacks import RevisionView
@@ -20,7 +22,7 @@ def good_before(revisions: Sequence[RevisionView], number: int) -> list[Revision
 
 
 def list_changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec], *, show_values: bool) -> Iterator[Change]:
-    old, new = ({spec.name: spec for spec in specs} for specs in (before, after))
+    old, new = ({spec.name: _with_job_defaults(spec) for spec in specs} for specs in (before, after))
     for name in sorted(old.keys() | new.keys()):
         if name not in old or name not in new:
             yield Change(service=name, verb="create" if name in new else "remove")
@@ -28,3 +30,9 @@ def list_changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec], *,
         lines = describe_file_differences(with_same_run(old[name], new[name]), new[name], show_values=show_values)
         if differences := [line.strip() for line in lines]:
             yield Change(service=name, verb="update", differences=differences)
+
+
+def _with_job_defaults(spec: ServiceSpec) -> ServiceSpec:
+    """A failed revision has the specs as they were sent, and a good one has them as the managers have stored them."""
+    job = spec.mode.replicated_job
+    return spec if job is None else replace(spec, mode=replace(spec.mode, replicated_job=job.with_defaults()))

@@ -10,7 +10,7 @@ from api.rules.specs.specparts import with_container
 from api.rules.stacks import revisiondiff
 from api.types.labels import BUILD_KEY
 from api.types.mountsharing import start_first_warning
-from api.types.swarm import IMAGE_ID_LABEL, PinnedImage
+from api.types.swarm import IMAGE_ID_LABEL, PinnedImage, ReplicatedJob, ServiceMode
 from api.types.swarm_views import NodeView
 from api.types.volumelocations import Location
 from cli.swarm.deploy.checks import differences
@@ -154,6 +154,15 @@ def build(digit):
     spec = with_container(spec, replace(spec.task_template.container_spec, labels={IMAGE_ID_LABEL: image}))
     template = replace(spec.task_template, pinned_image=PinnedImage(id=image))
     return replace(spec, task_template=template, labels={BUILD_KEY: digit * 64})
+
+
+def test_the_defaults_of_a_job_are_no_change():
+    def job(**counts):
+        return [replace(build("a"), mode=ServiceMode(replicated_job=ReplicatedJob(**counts)))]
+
+    stored = job(max_concurrent=1, total_completions=1)
+    assert not list(revisiondiff.list_changes(stored, job(), show_values=False))
+    assert list(revisiondiff.list_changes(stored, job(max_concurrent=2), show_values=False))
 
 
 def test_another_build_is_one_line_without_digests():
