@@ -12,3 +12,13 @@ def play_case(play, seed=1):
     for guarantee, text in violations.items():
         print(f"{guarantee}: {text}")
     return 1 if violations else 0
+
+
+def play_troubled_case(play, seed):
+    """For a case whose own steps are no ordinary operation, so that alerts are no violation."""
+
+    async def play_troubled(user):
+        user.had_trouble = True
+        await play(user)
+
+    return play_case(play_troubled, seed)

@@ -5,7 +5,7 @@ import sys
 from dataclasses import replace
 
 from tests.simulation.system import behaviors
-from tests.simulation.system.cases import play_case
+from tests.simulation.system.cases import play_troubled_case
 from tests.simulation.system.directories import SEED
 from tests.simulation.system.project import STACK, Service
 from tests.simulation.system.renames import _deploy
@@ -76,13 +76,5 @@ async def a_restart_key_or_a_port_shows_that_it_is_a_server(user):
     await _deploy(user, replace(WEB, depends_on=()))
 
 
-def main(name):
-    async def play(user):
-        user.had_trouble = True
-        await CASES[name](user)
-
-    return play_case(play, SEED)
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(play_troubled_case(CASES[sys.argv[1]], SEED))

@@ -8,7 +8,7 @@ import json
 import sys
 from dataclasses import replace
 
-from tests.simulation.system.cases import play_case
+from tests.simulation.system.cases import play_troubled_case
 from tests.simulation.system.containers import DATA_PATH, ROWS
 from tests.simulation.system.datasteps import problems_about_data
 from tests.simulation.system.directories import SEED
@@ -286,13 +286,5 @@ async def a_service_with_a_lost_node_can_stop_but_does_not_return_empty(user):
     assert _volumes(world) == ["shop_data"]
 
 
-def main(name):
-    async def play(user):
-        user.had_trouble = True
-        await CASES[name](user)
-
-    return play_case(play, SEED)
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(play_troubled_case(CASES[sys.argv[1]], SEED))

@@ -8,7 +8,7 @@ import re
 import sys
 from dataclasses import dataclass, replace
 
-from tests.simulation.system.cases import play_case
+from tests.simulation.system.cases import play_troubled_case
 from tests.simulation.system.containers import ROWS
 from tests.simulation.system.datasteps import problems_about_data
 from tests.simulation.system.directories import SEED
@@ -161,13 +161,5 @@ async def what_a_second_replica_has_written_stays_a_fault(user):
     assert not await problems_about_data(world)
 
 
-def main(name):
-    async def play(user):
-        user.had_trouble = True
-        await CASES[name](user)
-
-    return play_case(play, SEED)
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(play_troubled_case(CASES[sys.argv[1]], SEED))

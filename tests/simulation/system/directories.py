@@ -8,7 +8,7 @@ import shutil
 import sys
 
 from tests.simulation.system import dockercli
-from tests.simulation.system.cases import play_case
+from tests.simulation.system.cases import play_troubled_case
 from tests.simulation.system.client import Command
 from tests.simulation.system.project import EXTERNAL, Project, Service
 
@@ -277,13 +277,5 @@ async def _deploy_site_again(user):
     await user.deploy()
 
 
-def main(name):
-    async def play(user):
-        user.had_trouble = True
-        await CASES[name](user)
-
-    return play_case(play, SEED)
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(play_troubled_case(CASES[sys.argv[1]], SEED))

@@ -4,7 +4,7 @@
 import sys
 from dataclasses import replace
 
-from tests.simulation.system.cases import play_case
+from tests.simulation.system.cases import play_troubled_case
 from tests.simulation.system.directories import SEED
 from tests.simulation.system.project import SITE, STACK, Service
 from tests.simulation.system.renames import _deploy, _no_outage, _specs
@@ -95,13 +95,5 @@ async def a_port_that_its_service_keeps_is_refused(user):
     assert await _owners(user.world) == {8080: "app"}
 
 
-def main(name):
-    async def play(user):
-        user.had_trouble = True
-        await CASES[name](user)
-
-    return play_case(play, SEED)
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(play_troubled_case(CASES[sys.argv[1]], SEED))

@@ -7,7 +7,7 @@ import re
 import sys
 from dataclasses import replace
 
-from tests.simulation.system.cases import play_case
+from tests.simulation.system.cases import play_troubled_case
 from tests.simulation.system.datacopies import DB, UPGRADED, _database, _deploy, _shoal
 from tests.simulation.system.directories import SEED
 from tests.simulation.system.observer import Dataset
@@ -169,13 +169,5 @@ async def ctrl_c_says_what_is_live(user):
     assert _later_write(world).exists()
 
 
-def main(name):
-    async def play(user):
-        user.had_trouble = True
-        await CASES[name](user)
-
-    return play_case(play, SEED)
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(play_troubled_case(CASES[sys.argv[1]], SEED))

@@ -5,7 +5,7 @@ import contextlib
 import sys
 from dataclasses import replace
 
-from tests.simulation.system.cases import play_case
+from tests.simulation.system.cases import play_troubled_case
 from tests.simulation.system.directories import SEED
 from tests.simulation.system.project import STACK, Project, Service
 
@@ -325,13 +325,5 @@ async def a_worker_with_the_same_volume_does_not_replace_a_site(user):
     assert "web" in await _specs(world), command.output
 
 
-def main(name):
-    async def play(user):
-        user.had_trouble = True
-        await CASES[name](user)
-
-    return play_case(play, SEED)
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(play_troubled_case(CASES[sys.argv[1]], SEED))
