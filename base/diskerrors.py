@@ -34,7 +34,27 @@ def is_disk_failure(error: BaseException) -> bool:
 
 def is_caused_by_full_disk(error: BaseException) -> bool:
     """Whether the error, or one of its causes, comes from a disk of this host that is full."""
-    return any(_reports_full_disk(cause) for cause in _iter_causes(error))
+    # With the context, because an error that quotes another one often suppresses it as its cause.
+    failures = filter(is_disk_failure, _iter_causes(error, with_context=True))
+    return any(_reports_full_disk(failure) or _has_no_free_block(_path_of(failure)) for failure in failures)
+
+
+def _has_no_free_block(path: Path) -> bool:
+    """SQLite also reports a full disk as an I/O error, or as a file that it cannot open."""
+    try:
+        return _read_usage(path).f_bavail == 0
+    except OSError:
+        return False
+
+
+def _path_of(error: BaseException) -> Path:
+    named = getattr(error, "filename", None)
+    path = Path(os.fsdecode(named)) if isinstance(named, str | bytes) else _data_root
+    return path if path.is_absolute() and not path.is_relative_to(_data_root) else _data_root
+
+
+def _read_usage(path: Path) -> os.statvfs_result:
+    return os.statvfs(path if path.exists() else path.parent)
 
 
 def _reports_full_disk(error: BaseException) -> bool:
@@ -54,12 +74,9 @@ def refuses(directory: Path, size: int) -> str:
 
 def describe(error: BaseException) -> str:
     """A sentence for an error that `is_disk_failure` accepts. The sentence names the directory and its free space."""
-    named = getattr(error, "filename", None)
-    path = Path(os.fsdecode(named)) if isinstance(named, str | bytes) else _data_root
-    if not path.is_absolute() or path.is_relative_to(_data_root):
-        path = _data_root
+    path = _path_of(error)
     try:
-        usage = os.statvfs(path if path.exists() else path.parent)
+        usage = _read_usage(path)
     except OSError as other:
         return f"disk error on {path}: {other.strerror}"
     if usage.f_flag & os.ST_RDONLY or getattr(error, "errno", 0) == errno.EROFS:
@@ -93,12 +110,12 @@ def explain_message(message: str, cause: BaseException | None) -> str:
     return message
 
 
-def _iter_causes(error: BaseException | None) -> Iterator[BaseException]:
+def _iter_causes(error: BaseException | None, *, with_context: bool = False) -> Iterator[BaseException]:
     seen: list[BaseException] = []
     while error is not None and error not in seen:  # an error may be its own cause
         yield error
         seen.append(error)
-        error = error.__cause__
+        error = error.__cause__ or (error.__context__ if with_context else None)
 
 
 def _sqlite_code(error: BaseException) -> int:

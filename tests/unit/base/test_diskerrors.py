@@ -1,6 +1,7 @@
 """How a disk that refuses a write is called."""
 
 import errno
+import os
 import sqlite3
 from pathlib import Path
 
@@ -74,3 +75,26 @@ def test_a_full_disk_is_known_by_the_cause_and_not_by_the_message() -> None:
     error.__cause__ = OSError(errno.EIO, "Input/output error")
     assert not diskerrors.is_caused_by_full_disk(error)
     assert not diskerrors.is_caused_by_full_disk(Internal("another node has no space left on /var/lib/shoal"))
+
+
+@pytest.mark.parametrize("chained", [True, False])
+def test_an_error_whose_message_names_a_full_disk_of_this_host_is_caused_by_it(chained: bool) -> None:
+    with pytest.raises(Internal) as raised:  # noqa: PT012 - the error needs its context
+        try:
+            raise full()
+        except OSError as error:
+            raise Internal(f"failed to create the volume: {error}") from (error if chained else None)
+    assert diskerrors.NO_SPACE in raised.value.message
+    assert diskerrors.is_caused_by_full_disk(raised.value)
+
+
+@pytest.mark.parametrize("free", [0, 100])
+def test_a_database_error_is_caused_by_a_full_disk_if_nothing_is_free(
+    free: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SQLite reports SQLITE_IOERR if it cannot grow its index of the log."""
+    usage = os.statvfs_result((4096, 4096, 1000, free, free, 10, 5, 5, 0, 255))
+    monkeypatch.setattr(os, "statvfs", lambda _: usage)
+    error = sqlite3.OperationalError("disk I/O error")
+    error.sqlite_errorcode = sqlite3.SQLITE_IOERR_SHMSIZE
+    assert (diskerrors.NO_SPACE in diskerrors.describe(error)) == diskerrors.is_caused_by_full_disk(error) == (not free)
