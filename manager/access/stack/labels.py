@@ -43,7 +43,10 @@ def _has_retention(owner: Ownership, name: str, keep: str) -> bool:
     """Another retention could remove the snapshots, which must outlast a leaked certificate. Those of a removed service
     stay under its name, so a new service needs the grant too, unless it returns as it was."""
     present = owner.view.service_named(name)
-    specs = owner.own_specs if present is None else [present.spec]
+    if present is None:
+        specs = owner.own_specs
+    else:  # a deployment that fails returns to what it has replaced
+        specs = [present.spec, *owner.list_restorable(stack_of(present.spec.labels))]
     return any(spec.name == name and spec.labels.get(KEEP) == keep for spec in specs)
 
 

@@ -87,6 +87,12 @@ class Ownership:
         if not self.scope.covers(stack):
             raise self.scope.refusal(f"the stack {stack}" if stack else "an object without a stack")
 
+    def list_restorable(self, stack: str) -> list[ServiceSpec]:
+        """The specs to which the stack's last deployment may return, while it has no verdict."""
+        revisions = [revision for revision in self.view.all(StackRevision) if revision.stack == stack]
+        last = max(revisions, key=lambda revision: revision.number, default=None)
+        return [] if last is None or last.pending is None else last.pending.restorable
+
     @cached_property
     def _specs(self) -> list[ServiceSpec]:
         """All that run, or that a rollback can bring back."""

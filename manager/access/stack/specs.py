@@ -17,6 +17,7 @@ from manager.access.stack import references, sizes
 from manager.access.stack.fields import needs_of
 from manager.access.stack.ownership import ImageUse, Ownership, image_of, stack_of
 from manager.controlapi import networks, secrets, validate
+from manager.labels.volumelabels import KEEP
 from manager.spec.specequal import specs_equal
 from manager.updates.revisions import needed_specs
 
@@ -28,8 +29,9 @@ _NO_PRIVILEGES: Final = (
     "registry:",
     "resource:routes",
     "resource:templates",
+    f"label:{KEEP}=",
 )
-"""They give a task nothing but traffic and its image."""
+"""They give a task nothing but traffic and its image. Only a service's present spec sets the retention."""
 
 
 def check_object(owner: Ownership, kind: str, spec: NetworkSpec | DependencySpec) -> None:

@@ -116,10 +116,7 @@ def _may_restore(owner: Ownership, operation: ops.BeginRevision) -> bool:
     names = {*(spec.name for spec in operation.services), *operation.removed}
     services = filter(None, map(owner.view.service_named, sorted(names)))
     earlier = [spec for service in services for spec in canary.specs_in_use(service)]
-    revisions = [revision for revision in owner.view.all(StackRevision) if revision.stack == operation.stack]
-    last = max(revisions, key=lambda revision: revision.number, default=None)
-    if last is not None and last.pending is not None:  # the new revision may continue that one
-        earlier += last.pending.restorable
+    earlier += owner.list_restorable(operation.stack)  # the new revision may continue the last one
     return owner.scope.allows(needs_of(owner, earlier))
 
 

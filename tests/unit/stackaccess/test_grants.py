@@ -20,7 +20,7 @@ from daemon.swarm.imagepins import _stored_login
 from manager import operations as ops
 from manager.access.expiry import NOTICE_NS, expiry_problems
 from manager.access.stack.ownership import ImageUse, Ownership
-from manager.access.stack.specs import check_data_request, check_new_dependency
+from manager.access.stack.specs import check_data_request, check_new_dependency, needs_of_tasks
 from manager.access.stack.tasks import confine_task
 from manager.images.pins import with_pin
 from manager.stacks import history
@@ -290,17 +290,18 @@ async def test_the_settings_of_a_granted_dns_provider_cannot_be_replaced(tmp_pat
         await world.ok(world.ci, "POST", "/secrets/create", named_spec("shop_other") | {"Data": "eA=="})
 
 
-async def test_only_another_retention_needs_a_grant(tmp_path):
-    def with_retention(keep, name="shop_web", argument="a"):
-        labels = {
-            "shoal.backup": "@daily",
-            "shoal.backup.repository": "s3:a.test/b",
-            "shoal.backup.secret": "shop_file",
-        }
-        labels |= {"shoal.backup.keep": keep} if keep else {}
-        change = deep_merge(mount(Source=f"{name}_data"), container(Args=[argument]))
-        return spec(name, change | {"Labels": labels})
+def with_retention(keep, name="shop_web", argument="a"):
+    labels = {
+        "shoal.backup": "@daily",
+        "shoal.backup.repository": "s3:a.test/b",
+        "shoal.backup.secret": "shop_file",
+    }
+    labels |= {"shoal.backup.keep": keep} if keep else {}
+    change = deep_merge(mount(Source=f"{name}_data"), container(Args=[argument]))
+    return spec(name, change | {"Labels": labels})
 
+
+async def test_only_another_retention_needs_a_grant(tmp_path):
     async with world_in(tmp_path) as world:
         await world.allow("label:shoal.backup.repository=s3:a.test/b")
         await world.ok(world.admin, "POST", world.update(), with_retention("daily=7"))
@@ -312,6 +313,31 @@ async def test_only_another_retention_needs_a_grant(tmp_path):
         await world.refuses("POST", world.update(), with_retention("daily=7"), saying="keep=daily=7")
         await world.allow(grant)
         await world.ok(world.ci, "POST", world.update(), with_retention("last=1"))
+
+
+async def test_an_earlier_retention_does_not_lock_a_certificate_out(tmp_path):
+    async with world_in(tmp_path) as world:
+        await world.allow("label:shoal.backup.repository=s3:a.test/b")
+        await world.ok(world.admin, "POST", world.update(), with_retention("daily=7"))
+        earlier = world.manager.store.view().service_named("shop_web").spec
+        await world.ok(world.admin, "POST", world.update(), with_retention("daily=30"))
+        owner = Ownership.of_client(world.manager.store.view(), "ci")
+        assert owner.scope.allows(needs_of_tasks(owner, [earlier])), "its tasks may still run"
+        await world.refuses("POST", world.update(), with_retention("daily=7"), saying="keep=daily=7")
+
+
+async def test_a_failed_deployment_may_restore_the_retention_that_it_has_dropped(tmp_path):
+    async with world_in(tmp_path) as world:
+        await world.allow("label:shoal.backup.repository=s3:a.test/b")
+        await world.ok(world.admin, "POST", world.update(), with_retention("daily=7"))
+        revision = {"Token": "t", "Data": {}, "Services": [with_retention("")], "Verdict": {"Atomic": True}}
+        await world.ok(world.ci, "POST", "/swarm/stacks/shop/revisions", revision)
+        await world.ok(world.ci, "POST", world.update(), with_retention(""))
+        await world.refuses("POST", world.update(), with_retention("last=1"), saying="keep=last=1")
+        await world.ok(world.ci, "POST", world.update(), with_retention("daily=7"))
+        await world.ok(world.ci, "POST", world.update(), with_retention(""))
+        await world.ok(world.ci, "POST", "/swarm/stacks/shop/result", {"Token": "t", "Result": "succeeded"})
+        await world.refuses("POST", world.update(), with_retention("daily=7"), saying="keep=daily=7")
 
 
 async def test_a_pattern_gives_no_wildcard_route(tmp_path):
