@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from api.types.dataplan import RefusalCode
 from api.types.labels import ANONYMOUS_LABEL, STACK_LABEL
 from api.types.labelstate import SlotStatus
+from api.types.volumelocations import DataLocation, location_id
 from cli.swarm.deploy.model import IMAGE_ID
 from manager.data import records
 from tests.unit.data.stacks import Swarm, at, copy, mounting, plan, specs_of, stack_of, swarm_with, texts
@@ -255,6 +256,14 @@ def test_a_new_directory_is_refused_while_a_node_that_may_have_its_files_is_sile
     assert not texts(plan(services, silent=["w1"], allow_empty_volumes=["/srv/a"]))
     assert not texts(plan(services, silent=["w1"], is_restore=True))
     assert not texts(plan(services))
+
+
+def test_an_empty_directory_of_a_finished_job_is_not_new_while_another_node_is_silent() -> None:
+    swarm, services = Swarm(), {"export": at("/srv/a") | {"deploy": {"mode": "replicated-job"}}}
+    for location in swarm.deploy(services, homes=()).locations:
+        row = DataLocation(id=location_id("s", location.name), stack="s", name=location.name, node_id=location.node_id)
+        swarm.put(row)
+    assert not texts(swarm.admit(stack_of(services), silent=["w2"]).plan)
 
 
 @pytest.mark.parametrize("source", ["data", "/etc/localtime", "/var/run/docker.sock"])

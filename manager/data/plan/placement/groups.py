@@ -148,6 +148,7 @@ def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
             service.record = replace(service.record, is_unconfirmed=service.before is None)
         # When that node returns, it reports its volumes, but not its directories. An automatic rollback never asks.
         paths = [] if plan.request.is_restore else list(filter(is_path, unknown))
+        paths = [path for path in paths if not copies.recorded_nodes(plan, path)]  # those are known to be empty
         if named := [name for name in unknown if name in paths or copies.is_only_in_history(plan, name)]:
             text = f"{describe_place(named[0])} may be on {plan.node_names(plan.survey.silent)}, which did not respond"
             plan.refuse_unless_allowed(
