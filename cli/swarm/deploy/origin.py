@@ -97,9 +97,10 @@ def _list_running(history: StackHistory, services: Collection[str]) -> list[str]
     live = find_live(history)
     if live is None:
         return []
-    # A job keeps the commit that a rollback has undone.
+    # A job keeps the commit that a rollback has undone. The live revision's own commit may be that of a job alone.
     jobs = {spec.name for spec in live.services if spec.mode.is_job and SCHEDULE not in spec.labels}
-    return sorted({live.commit_of(service) for service in set(services) - jobs or services})
+    left_behind = {job for job in jobs if live.commit_of(job) != live.commit}
+    return sorted({live.commit_of(service) for service in set(services) - left_behind or services})
 
 
 def find_writable_copies(history: StackHistory) -> list[str]:

@@ -13,7 +13,16 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.rules.stacks.directories import describe_archive
 from api.types.stacks import Origin, Result, RevisionBody, RevisionView, StackHistory
-from api.types.swarm import DIRECTORY, ContainerSpec, FileTarget, SecretReference, ServiceSpec, TaskSpec
+from api.types.swarm import (
+    DIRECTORY,
+    ContainerSpec,
+    FileTarget,
+    ReplicatedJob,
+    SecretReference,
+    ServiceMode,
+    ServiceSpec,
+    TaskSpec,
+)
 from api.types.values import (
     CopyUse,
     EnvFileUse,
@@ -156,6 +165,17 @@ def test_a_rebased_commit_is_not_lost_and_a_newer_one_needs_no_history(tmp_path)
     for deployed, lines in (time - 1, ["the live commit abc is newer than this one"]), (time, []):
         body = RevisionBody(commit=git.describe(tmp_path), origin=Origin(commit_time=deployed))
         assert origin.describe_newer_commits(tmp_path, history, body, ["web"]) == lines
+
+
+def test_the_commit_of_a_job_is_lost_unless_a_rollback_has_left_it_behind(tmp_path):
+    old, new = (commit(tmp_path, {name: "1"}) for name in "ab")
+    specs = [ServiceSpec(name="web"), ServiceSpec(name="migrate", mode=ServiceMode(replicated_job=ReplicatedJob()))]
+    only_job = RevisionView(
+        number=2, time="", result=Result.SUCCEEDED, services=specs, commit=new, other_commits={"web": old}
+    )
+    rollback = replace(only_job, commit=old, other_commits={"migrate": new}, rollback_to=1)
+    for live, lost in (only_job, [f"{new} Change b"]), (rollback, []):
+        assert origin.list_lost_commits(tmp_path, StackHistory(revisions=[live]), old, ["web", "migrate"]) == lost
 
 
 def test_with_a_record_of_release_0_7_0_a_file_is_dropped_beside_an_optional_one(tmp_path, monkeypatch, capsys):
