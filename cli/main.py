@@ -13,6 +13,7 @@ lazy from api.client.target import resolve
 lazy from cli import dockerhints
 lazy from cli.completion import complete
 lazy from cli.parser import suggest_similar
+lazy from cli.swarm.stacks.suspension import start_with_file
 lazy from daemon.version import with_commit
 
 HELP = ("-h", "--help")
@@ -52,6 +53,9 @@ def _dispatch_command(words: list[str]) -> int:
         output.write(sys.stdout, _format_help())
         return 0
     name, *arguments = words
+    if name == "__start":  # only the web UI offers it
+        output.write(sys.stdout, f"{start_with_file([*target, *arguments])}\n")
+        return 0
     if name in ("-v", "--version"):
         output.print_line(f"shoal {with_commit()}")
         return 0

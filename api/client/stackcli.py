@@ -89,7 +89,8 @@ def run_shoal(
         command = interpreter.command("cli.__main__", *words, libraries=True)
     else:
         command = interpreter.command("cli.host.deployas", user, *words, libraries=True)
-    output, warnings = _run_command(f"shoal {words[0]}", command, socket, text, user, cancelled, variables, on_begun)
+    name = f"shoal {words[0].lstrip('_')}"
+    output, warnings = _run_command(name, command, socket, text, user, cancelled, variables, on_begun)
     return [*warnings.splitlines(), *output.splitlines()]
 
 

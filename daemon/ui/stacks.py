@@ -29,7 +29,7 @@ from daemon.ui.advice import adapt_to_pasted_file
 
 COMMANDS_MAX = 8
 """Plans, deployments, rollbacks and removals that run at the same time."""
-DEPLOY = ("deploy", f"--file={FILE}", "--prune", "--no-build", "--no-project-mounts")
+DEPLOY_FLAGS = (f"--file={FILE}", "--prune", "--no-build", "--no-project-mounts")
 """The web UI builds no images, and the project's directory is a temporary one."""
 INSTALL_COMPOSE = "Install it (Debian 13: sudo apt install docker-compose), and reload this page"
 SERVICE_ROLLBACK = ". To undo the update of a service now, run docker service rollback SERVICE"
@@ -121,12 +121,12 @@ class Stacks:
         """Raises as `deploy`."""
         await self._require_deployable(name, wanted.file)
         try:
-            return await self._dry_run([*DEPLOY, name], wanted.file, starts=starts)
+            return await self._dry_run(_deploy_arguments(name, starts=starts), wanted.file)
         except InvalidArgument as error:
             raise InvalidArgument(adapt_to_pasted_file(error.message)) from error
 
-    async def _dry_run(self, words: Sequence[str], text: str = "", *, starts: bool = False) -> Plan:
-        *shown, digest = await self._run_shoal([*words, "--dry-run"], text, plan="", starts=starts)
+    async def _dry_run(self, words: Sequence[str], text: str = "") -> Plan:
+        *shown, digest = await self._run_shoal([*words, "--dry-run"], text, plan="")
         return Plan(lines=shown, digest=digest)
 
     async def deploy(
@@ -145,10 +145,8 @@ class Stacks:
         await self._require_deployable(name, wanted.file)
         begun = threading.Event()
         try:
-            words = [*DEPLOY, name]
-            output = await self._run_shoal(words, wanted.file, author, confirmed, starts=starts, on_begun=begun.set)
-            if starts:
-                output += await self.start(name, author)
+            words = _deploy_arguments(name, starts=starts)
+            output = await self._run_shoal(words, wanted.file, author, confirmed, on_begun=begun.set)
         except ShoalError:
             # A refused file has changed nothing, so it must not take the place of the live one.
             if begun.is_set():
@@ -231,7 +229,6 @@ class Stacks:
         author: str = "",
         plan: str | None = None,
         *,
-        starts: bool = False,
         on_begun: Callable[[], None] = lambda: None,
     ) -> list[str]:
         if plan is not None and not re.fullmatch("[0-9a-f]{0,64}", plan):  # it becomes a variable of the command
@@ -239,8 +236,6 @@ class Stacks:
         variables = {"LOGNAME": "web UI: " + "".join(filter(str.isprintable, author[:64]))}
         if plan is not None:
             variables[confirmedplan.VARIABLE] = plan
-        if starts:
-            variables[confirmedplan.STARTS_VARIABLE] = "1"
         return await self._run_in_thread(partial(run_shoal, self._socket, words, text, variables, self._user, on_begun))
 
     async def close(self) -> None:
@@ -262,6 +257,10 @@ class Stacks:
         finally:
             self._running -= 1
             cancelled.set()
+
+
+def _deploy_arguments(name: str, *, starts: bool) -> list[str]:
+    return ["__start" if starts else "deploy", *DEPLOY_FLAGS, name]
 
 
 def _digest_of(services: Sequence[str]) -> str:

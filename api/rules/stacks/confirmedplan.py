@@ -13,8 +13,6 @@ plan of a removal is the sorted list of the stack's services."""
 BEGUN_VARIABLE: Final = "SHOAL_BEGUN_FILE"
 """If it is set, the command creates this file when it begins its revision, or to wait for a backup. From then on it has
 its own time limits."""
-STARTS_VARIABLE: Final = "SHOAL_START_FOLLOWS"
-"""If it is set, the caller starts the stopped stack right after this deployment, and so tries the new version."""
 
 
 def digest_plan(plan: object) -> str:

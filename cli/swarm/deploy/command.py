@@ -3,11 +3,11 @@
 import argparse
 import contextlib
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from api.client.client import Client
-from api.errors import Cancelled, InvalidArgument, ShoalError
+from api.errors import Cancelled, Conflict, InvalidArgument, ShoalError
 from api.types.labels import STACK_LABEL
 from api.types.stacks import StackHistory
 from api.types.swarm_views import ServiceView
@@ -34,6 +34,9 @@ from cli.swarm.deploy.translate import promotion
 from cli.swarm.deploy.translate.snapshot import read_snapshot
 from cli.swarm.deploy.values import requests
 from cli.swarm.deploy.values.reader import Reader
+
+type Start = Callable[[Client, str, int], str]
+"""Starts a stack whose lock is held, with a time limit in seconds. Returns a last line, or raises ShoalError."""
 
 
 def _build_parser() -> Parser:
@@ -83,8 +86,11 @@ def _build_parser() -> Parser:
     return parser
 
 
-def main(words: Sequence[str]) -> str:
-    """Prints the plan and the progress, and returns the last line. Raises ShoalError if the deployment fails."""
+def main(words: Sequence[str], start: Start | None = None) -> str:
+    """Prints the plan and the progress, and returns the last line. Raises ShoalError if the deployment fails.
+
+    `start`: follows the deployment under the same lock, and gives the result.
+    """
     args = parse(_build_parser(), words)
     args.services += args.service
     if args.name is not None and not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", args.name):
@@ -97,12 +103,12 @@ def main(words: Sequence[str]) -> str:
         raise InvalidArgument(f"{promotion.FLAG} chooses the images: leave out --no-build, --no-cache and --pull")
     try:
         with connect_with_info(args, changes=not args.dry_run) as (client, info):
-            return _deploy(client, info, args)
+            return _deploy(client, info, args, start)
     except KeyboardInterrupt:
         raise Cancelled("interrupted. Deploy again to complete the deployment") from None
 
 
-def _deploy(client: Client, info: SystemInfo, args: argparse.Namespace) -> str:
+def _deploy(client: Client, info: SystemInfo, args: argparse.Namespace, start: Start | None) -> str:
     require_manager(client, info, args)
     options = read_options(args, FileOptions)
     project = choose_project(client, options, is_on_manager=is_on_manager(client, info))
@@ -124,6 +130,9 @@ def _deploy(client: Client, info: SystemInfo, args: argparse.Namespace) -> str:
             config = project.load_config(args.services)
         _mention_stacks_of_commit(client, project, name, history)
         project.show_warnings()
+        # A success would say nothing about a version that has not run.
+        if start is None and snapshot.services and all(service.is_stopped for service in snapshot.services.values()):
+            raise Conflict(f"nothing was deployed, because {name} is stopped. Run shoal start {name} first")
         deployment = Deployment(client, name, lock, options)
         phases = FilePhases(client, info, project, config, deployment.planner, options, reader)
         stack = phases.read(name, snapshot)
@@ -132,6 +141,9 @@ def _deploy(client: Client, info: SystemInfo, args: argparse.Namespace) -> str:
             changes, before = phases.plan(stack, history, builds)
             # Applies the plan, and waits for the verdict.
             last_line = deployment.carry_out(changes, phases.revision, before, atomic=args.atomic)
+        if start is not None and not args.dry_run:
+            lock.confirm()
+            last_line = start(client, name, args.timeout)
     phases.report_other_images()
     return last_line
 

@@ -1,6 +1,5 @@
 """The phases of `shoal deploy` from the Compose file to the plan: read, check, build and plan."""
 
-import os
 import socket
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext
@@ -9,9 +8,7 @@ from functools import cache, partial
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import Conflict
 from api.rules.labels import accesscontrol
-from api.rules.stacks import confirmedplan
 from api.types.labels import SCHEDULE
 from api.types.network import Network
 from api.types.stacks import Origin, RevisionBody, SetVariable, StackHistory
@@ -108,9 +105,6 @@ class FilePhases:
         """Translates the selected services of the file into specs."""
         client, history = self._client, snapshot.history
         self._before_build = current = snapshot.services
-        is_stopped = current and all(service.is_stopped for service in current.values())
-        if is_stopped and confirmedplan.STARTS_VARIABLE not in os.environ:
-            raise Conflict(f"nothing was deployed, because {name} is stopped. Run shoal start {name} first")
         workstation = describe_workstation(client, self._project, self._info, name, snapshot, self._options)
         stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._options)
         if self._promotion is None:

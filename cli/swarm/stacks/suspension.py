@@ -35,6 +35,7 @@ from cli.swarm.deploy.lock import hold_lock
 from cli.swarm.deploy.progress import is_rolled_back, job_iteration_of, read_progress
 from cli.swarm.stacks.order import group_for_start, map_dependencies
 from cli.swarm.stacks.waiting import Change, monitor_s_of, wait_for_changes
+lazy from cli.swarm.deploy import command as deploy
 
 _WANTED: Final = ("ready", "running")
 _PAUSED: Final = ("paused", "rollback_paused")
@@ -94,12 +95,26 @@ def start(words: Sequence[str]) -> str:
     )
     args = _parse(parser, words)
     with connect(args, changes=True) as client, _select(client, args, dry_run=False) as selection:
-        for name in selection.chosen:
-            for other in sorted(selection.dependencies[name] & selection.others.keys()):
-                if selection.others[other].stopped_at:
-                    output.warn(f"{name} depends on {other}, which stays stopped")
-        with _explain_interruption(f"shoal start {' '.join(selection.names)} starts the rest"):
-            _start_all(client, selection, args.timeout)
+        return _start_selection(client, selection, args.timeout)
+
+
+def start_with_file(words: Sequence[str]) -> str:
+    """For the web UI: gives a stopped stack a Compose file and starts it, so that its former version does not run
+    first. `words`: those of `shoal deploy`. It succeeds only if the stack runs."""
+
+    def start_stack(client: Client, stack: str, timeout_s: int) -> str:
+        return _start_selection(client, _read_selection(client, [stack]), timeout_s)
+
+    return deploy.main(words, start_stack)
+
+
+def _start_selection(client: Client, selection: _Selection, timeout_s: int) -> str:
+    for name in selection.chosen:
+        for other in sorted(selection.dependencies[name] & selection.others.keys()):
+            if selection.others[other].stopped_at:
+                output.warn(f"{name} depends on {other}, which stays stopped")
+    with _explain_interruption(f"shoal start {' '.join(selection.names)} starts the rest"):
+        _start_all(client, selection, timeout_s)
     if started := [name for name, service in selection.chosen.items() if service.stopped_at]:
         return f"started {', '.join(started)}"
     return f"{' '.join(selection.names)} was not stopped, and is running"
@@ -125,14 +140,18 @@ def _select(client: Client, args: argparse.Namespace, *, dry_run: bool) -> Itera
         for stack in sorted(stacks):
             locks.enter_context(hold_lock(client, stack, timeout_s=args.timeout, dry_run=dry_run))
         # Again, because the command that had a lock may have added a service.
-        ids = {service.id for service in _find_services(client, names)}
-        everything = call_with_retries(lambda: client.get("/services", list[ServiceView]))
-        everything.sort(key=lambda service: service.spec["Name"])
-        chosen = {service.spec["Name"]: service for service in everything if service.id in ids}
-        if not chosen:
-            raise NotFound(f"{', '.join(names)} has no services but those of shoal run")
-        others = {service.spec["Name"]: service for service in everything if service.id not in ids}
-        yield _Selection(names, chosen, others, map_dependencies(everything))
+        yield _read_selection(client, names)
+
+
+def _read_selection(client: Client, names: list[str]) -> _Selection:
+    ids = {service.id for service in _find_services(client, names)}
+    everything = call_with_retries(lambda: client.get("/services", list[ServiceView]))
+    everything.sort(key=lambda service: service.spec["Name"])
+    chosen = {service.spec["Name"]: service for service in everything if service.id in ids}
+    if not chosen:
+        raise NotFound(f"{', '.join(names)} has no services but those of shoal run")
+    others = {service.spec["Name"]: service for service in everything if service.id not in ids}
+    return _Selection(names, chosen, others, map_dependencies(everything))
 
 
 def _find_services(client: Client, names: Sequence[str]) -> list[ServiceView]:

@@ -151,6 +151,27 @@ async def a_version_that_fails_at_the_start_is_rolled_back_and_fails_the_command
     assert [found.env["BUILD"] for found in world.containers("shop_web")] == ["1"] * 2
 
 
+async def a_start_with_a_file_succeeds_only_if_the_stack_runs_it(user):
+    world = user.world
+    await _begin(user, WEB, DATABASE)
+    await stop(user, STACK)
+    world.project = Project((replace(WEB, build=2), DATABASE))
+    await _succeeds(world, "__start", "--dry-run")
+    assert not world.containers()
+    world.observer.stopped = set()
+    assert "started shop_store, shop_web" in await _succeeds(world, "__start", TIMEOUT)
+    assert [found.env["BUILD"] for found in world.containers("shop_web")] == ["2"] * 3
+
+    await stop(user, STACK)
+    world.project = Project((replace(WEB, build=3, broken=True), DATABASE))
+    world.observer.stopped = set()
+    failed = await world.shoal("__start", TIMEOUT)
+    assert failed.status == 1
+    assert "has failed, and is rolled back" in failed.output
+    await world.until_quiet()
+    world.observer.stopping = set()
+
+
 async def no_plan_starts_a_service_in_place_of_a_stopped_one_or_waits_for_it(user):
     world = user.world
     migration = Service("migrate", "job", restart="no")
@@ -258,6 +279,7 @@ CASES = {
         a_quick_start_fails_no_backup_and_a_silent_node_fails_the_stop,
         a_deployment_updates_a_stopped_service_and_names_it,
         a_version_that_fails_at_the_start_is_rolled_back_and_fails_the_command,
+        a_start_with_a_file_succeeds_only_if_the_stack_runs_it,
         no_plan_starts_a_service_in_place_of_a_stopped_one_or_waits_for_it,
         a_restoration_does_not_start_a_stopped_service_that_was_pruned,
         the_data_of_a_stopped_service_can_be_moved_and_restored,
