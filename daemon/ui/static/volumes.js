@@ -10,7 +10,6 @@ import { polled } from "./polling.js";
 import { timeOf } from "./timeline.js";
 
 const REFRESH_MS = 5000;
-const SIZES_EVERY = 12; // refreshes: measuring reads the inode of every file
 
 const when = (time) => (time ? before(seconds(time)) : "none yet");
 const share = (progress) => (progress ? `, ${bytes(progress.CopiedBytes)} of ${bytes(progress.TotalBytes)}` : "");
@@ -60,14 +59,16 @@ function leftOverNote({ Name, Node, Owners }) {
 /** Of a `service`, by its ID, of a `stack`, or else all data. `loaded` gets each report of the site. */
 export function volumeList({ model, readOnly }, { service = "", stack = "", loaded = () => {} } = {}) {
   const [list, snapshots, sizes] = [el("div", null, el("p.quiet", null, "Not known yet.")), el("div"), new Map()];
-  let [round, isAsked, latest] = [0, false, []];
+  // Measuring reads the inode of every file, so it never repeats by itself. A stack's page, which is opened often,
+  // would measure the data of all stacks.
+  let [isAsked, latest] = [!stack, []];
   let listed = null; // the `slot` whose snapshots are shown, and its `newest` one at that time
   const measure = el(
     "button.measure",
     {
       type: "button",
       hidden: true,
-      title: "Reads the volumes of all stacks",
+      title: "Reads the data of all stacks",
       click() {
         [isAsked, measure.disabled] = [true, true];
         poll.now();
@@ -180,9 +181,8 @@ export function volumeList({ model, readOnly }, { service = "", stack = "", load
   }
 
   const poll = polled(list, REFRESH_MS, async (signal) => {
-    // The request of a stack's page measures the volumes of all stacks, so the user has to ask for it.
-    const size = stack ? isAsked : round % SIZES_EVERY === 0;
-    [round, isAsked] = [round + 1, false];
+    const size = isAsked;
+    isAsked = false;
     const [{ Volumes: found, Warnings }, site] = await Promise.all([
       get("swarm/volumes", { service, size, pathSizes: size }, signal),
       // Without a leader there is no report, but the manager still knows the volumes.
@@ -198,7 +198,7 @@ export function volumeList({ model, readOnly }, { service = "", stack = "", load
     const Volumes = stack ? all.filter((each) => isOfStack(model, each, stack)) : all;
     latest = Volumes;
     if (site) loaded(site);
-    measure.hidden = !stack || !Volumes.length;
+    measure.hidden = !Volumes.length;
     const key = (each) => `${each.NodeID}/${nameOf(each)}`;
     for (const each of Volumes) if (each.Size >= 0) sizes.set(key(each), each.Size);
     fill(

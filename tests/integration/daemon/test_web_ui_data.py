@@ -59,6 +59,10 @@ async def test_all_data_is_listed_with_its_snapshot_or_the_reason_for_none(api, 
         await until_row(tab, "shop_cache.1", "disposable")
         await until_row(tab, "(anonymous, at /scratch)", "loose.1", "no backup", "mount a named volume")
 
+        (directory / "more").write_bytes(bytes(range(256)) * 8000)
+        await tab.click("button", "Measure sizes")
+        await until_row(tab, str(directory), "MB")
+
         flags = (f"--repository={repository}", "--credentials=backup.env", "--key-file=site.key", "--yes")
         project.command("site", "set", *flags)
         await tab.until_in("section[aria-label='Backup of the site']", str(repository), without="none")
