@@ -283,9 +283,14 @@ async def compute(tab: Tab) -> None:
 
 
 @contextlib.contextmanager
-def serve_web_ui(path: Path, *flags: str) -> Iterator[str]:
-    """`shoal open` for a daemon's socket, for the length of a block: the link that it prints."""
+def serve_web_ui(path: Path, *flags: str, mounts: str = "") -> Iterator[str]:
+    """`shoal open` for a daemon's socket, for the length of a block: the link that it prints.
+
+    `mounts`: a script that prepares a mount namespace for it.
+    """
     command = [sys.executable, "-m", "cli", "open", "-H", f"unix://{path}", *flags]
+    if mounts:
+        command = ["unshare", "--mount", "sh", "-ec", f'{mounts}\nexec "$@"', "sh", *command]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT) as process:
         assert process.stdout is not None
         assert process.stderr is not None

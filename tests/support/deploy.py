@@ -13,6 +13,16 @@ from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 from tests.support.laptop import SHOAL
 
+HIDE_COMPOSE = """
+for plugins in /usr/lib*/docker/cli-plugins /usr/local/lib*/docker/cli-plugins; do
+    if [ -d "$plugins" ]; then mount -t tmpfs none "$plugins"; fi
+done
+"""
+INSTALL_COMPOSE = f"""{HIDE_COMPOSE}
+mount -t overlay none -o lowerdir={(NEWER / "usr/libexec").resolve()}:/usr/libexec /usr/libexec
+"""
+"""Both are scripts for a mount namespace of its own. They change the system's directories of Docker's plugins."""
+
 
 @contextlib.contextmanager
 def docker_with_compose() -> Iterator[Path]:

@@ -64,10 +64,10 @@ def swarm_of_one() -> Iterator[Api]:
 
 
 @contextlib.asynccontextmanager
-async def open_web_ui(api: Api, *flags: str) -> AsyncIterator[Tab]:
+async def open_web_ui(api: Api, *flags: str, mounts: str = "") -> AsyncIterator[Tab]:
     """At 1280 by 800. No script may fail, and `HARM` must stay text."""
     async with Browser() as browser:
-        with serve_web_ui(api.path, *flags) as link:
+        with serve_web_ui(api.path, *flags, mounts=mounts) as link:
             tab = await browser.open(link, width=1280, height=800)
             yield tab
             assert await tab.run("window.harmed") is None

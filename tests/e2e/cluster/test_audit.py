@@ -14,6 +14,7 @@ from lab.lab import Lab, running
 from lab.paths import VENV_BIN, newer
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
+from tests.support.deploy import INSTALL_COMPOSE
 from tests.support.waiting import DEADLINE_S, until
 
 PLANTED = "planted-77d0e3"
@@ -171,6 +172,8 @@ def test_creations_settings_tokens_and_backups_are_recorded(lab: Lab) -> None:
 
 
 def test_changes_in_the_web_ui_are_audited_with_their_user(lab: Lab) -> None:
+    installed = lab.run("m1", "sh", "-ec", INSTALL_COMPOSE)
+    assert installed.returncode == 0, installed.stderr
     link = Swarm(lab).call("POST", "/ui/keys", {"User": "Zoë"}).value
     done = lab.run("m1", sys.executable, "-c", BROWSER, link["Address"], link["Key"], STACK, timeout_s=200)
     assert done.returncode == 0, done.stderr

@@ -10,7 +10,7 @@ from api.client.aio import AsyncClient
 from api.errors import InvalidArgument
 from daemon.ui.stacks import StackFile, Stacks
 from lab.paths import NEWER, newer
-from tests.support.deploy import Project, docker_with_compose
+from tests.support.deploy import HIDE_COMPOSE, INSTALL_COMPOSE, Project, docker_with_compose
 from tests.support.waiting import DEADLINE_S
 from tests.support.web_ui import HARM, create_service, open_web_ui, swarm_of_one
 
@@ -37,20 +37,12 @@ def compose(monkeypatch):
 
 
 @pytest.fixture
-def no_compose(monkeypatch, tmp_path):
-    """The docker CLI would find a Compose of the system, so a script takes its place."""
-    (tmp_path / "docker").write_text("#!/bin/sh\necho \"docker: '$1' is not a docker command.\" >&2; exit 1\n")
-    (tmp_path / "docker").chmod(0o755)
-    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-
-
-@pytest.fixture
-def own_compose(monkeypatch, tmp_path):
-    (tmp_path / ".docker").mkdir()
-    (tmp_path / ".docker/cli-plugins").symlink_to(NEWER / "usr/libexec/docker/cli-plugins")
+def home(monkeypatch, tmp_path):
+    """The user has Docker's own CLI, and no plugin yet."""
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.delenv("DOCKER_CONFIG", raising=False)
     monkeypatch.setenv("PATH", f"{newer('docker').parent}:{os.environ['PATH']}")
+    return tmp_path
 
 
 def file_of(names, release=1, **settings):
@@ -106,9 +98,9 @@ async def deploy_new(tab, stack, text):
     return plan
 
 
-@pytest.mark.usefixtures("no_compose")
+@pytest.mark.usefixtures("home")
 async def test_without_compose_the_form_says_how_to_get_it(api):
-    async with open_web_ui(api) as tab:
+    async with open_web_ui(api, mounts=HIDE_COMPOSE) as tab:
         await tab.go("stack")
         await tab.until_text("Docker Compose 2 or later on the computer that runs shoal open. Install it")
         await tab.fill("form.stack input", "none")
@@ -118,9 +110,11 @@ async def test_without_compose_the_form_says_how_to_get_it(api):
 
 
 @pytest.mark.parametrize("host", ["compose", "own_compose"])
-async def test_a_file_of_several_services_is_deployed_again_and_again(api, request, host):
-    request.getfixturevalue(host)
-    async with open_web_ui(api) as tab:
+async def test_a_file_of_several_services_is_deployed_again_and_again(api, home, host):
+    if host == "own_compose":
+        (home / ".docker").mkdir()
+        (home / ".docker/cli-plugins").symlink_to(NEWER / "usr/libexec/docker/cli-plugins")
+    async with open_web_ui(api, mounts=INSTALL_COMPOSE if host == "compose" else HIDE_COMPOSE) as tab:
         assert f"create service {host}_web" in await deploy_new(tab, host, file_of(NAMES))
         await tab.click(".tabs a", "Settings")
         for release in range(2, 4):
