@@ -124,7 +124,7 @@ async def until_reports_agree(lab: Lab, wrong: dict[tuple[str, str], str]) -> No
             await asyncio.sleep(0.5)
         assert seen == set(wrong)
     _, found = doctor(lab, "m2")
-    found.pop("backup", None)  # only the doctor and `shoal status` warn of a site without a backup
+    found.pop("backup", None)  # a site without a backup has a warning, but no metric
     assert set(found) == {about for about, _ in wrong}
     for (about, _), words in wrong.items():
         assert any(text.startswith(words) for text in found[about]), (words, found)
