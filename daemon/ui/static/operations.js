@@ -43,7 +43,9 @@ export async function carryOut(stack, [running, done, failed], run, holds = null
 async function readServices(stack) {
   const found = await get("services", { filters: JSON.stringify({ label: [`com.docker.stack.namespace=${stack}`] }) });
   return found
-    .map(({ ID, Spec, StoppedAt }) => JSON.stringify([ID, Spec.TaskTemplate.ContainerSpec, Boolean(StoppedAt)]))
+    .map(({ ID, Spec, StoppedAt }) =>
+      JSON.stringify([ID, Spec.Labels, Spec.EndpointSpec, Spec.TaskTemplate.ContainerSpec, Boolean(StoppedAt)]),
+    )
     .sort();
 }
 

@@ -155,6 +155,27 @@ async def test_an_action_is_refused_if_its_dialog_is_outdated(api):
         api.ok("DELETE", f"/services/{service}")
 
 
+@pytest.mark.parametrize("gain", [{"EndpointSpec": {"Ports": [{"TargetPort": 80}]}}, {"Labels": {"tier": "live"}}])
+async def test_a_stop_is_refused_if_the_stack_has_gained_a_port_or_label_meanwhile(api, gain):
+    """Its dialog names the routes, which are labels."""
+    labels = {"com.docker.stack.namespace": "gain"}
+    create_service(api, "gain_web", "true", Labels=labels, Mode={"Replicated": {"Replicas": 0}})
+    try:
+        async with open_web_ui(api) as tab:
+            await tab.go("stack/gain")
+            await tab.click("button", "Stop")
+            await tab.until_in("dialog", "stop gain_web")
+            service = api.ok("GET", "/services/gain_web")
+            spec = service["Spec"] | gain | {"Labels": labels | gain.get("Labels", {})}
+            api.ok("POST", "/services/gain_web/update", spec, version=service["Version"]["Index"])
+            await tab.click("dialog button", "Stop")
+            await tab.until_in(".outcome", "Dismiss")
+            assert REFUSED in await tab.run("document.querySelector('.outcome').innerText")
+        assert "StoppedAt" not in api.ok("GET", "/services/gain_web")
+    finally:
+        api.ok("DELETE", "/services/gain_web")
+
+
 async def test_a_prune_removes_only_what_its_dialog_has_listed(api):
     def run_to_its_end(name):
         api.run(name, "true")
