@@ -6,7 +6,7 @@ from typing import Final
 _OR_DEPLOY: Final = "or run shoal deploy in the project's directory"
 _VARIABLES: Final = (
     "A pasted file gets no variables from a shell or from .env. Write each value into the file, or a default as in "
-    f"${{NAME:-value}}, {_OR_DEPLOY}"
+    f"${{NAME:-value}}, {_OR_DEPLOY}. Write $$ for a dollar sign"
 )
 _REPLACEMENTS: Final = {
     r"^Set each variable, or pass --env-file.*": _VARIABLES,

@@ -36,7 +36,7 @@ from daemon.ui.wire import ApiRequest, Head
 
 log = logging.getLogger(__name__)
 
-NO_SESSION = "You need a login link for the web UI. Run `shoal open` to get one."
+NO_SESSION = "You need a login link for the web UI. Run `shoal open` to get one, or `shoal open --key` for --ui."
 CONNECTIONS_MAX = 2000
 ASK_S = 30.0
 """Time for a request to arrive from the web UI's server, which has it whole."""

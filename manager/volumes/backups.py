@@ -327,7 +327,7 @@ def _record_end(status: BackupStatus, error: str, now: int) -> BackupStatus:
 def _why_blocked(view: View, service: Service, status: BackupStatus) -> str:
     node, name = view.get(Node, status.node_id), view.node_name(status.node_id)
     if not is_ready(node):
-        return f"node {name} is down"
+        return f"node {name} was down"  # the error stays until the next attempt, also after the node's return
     try:
         repository_of(view, service)
     except InvalidArgument as error:

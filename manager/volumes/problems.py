@@ -79,7 +79,8 @@ def _check_backups(view: View, service: Service, now: int) -> Iterator[Finding]:
         yield "backup", "", f"{name} cannot be backed up", error.message, "correct the labels or the secret"
         return
     for number, slot in sorted(service.slots.items()):
-        status, hint = slot.backup, f"check the repository {location}; shoal volume backup {name} tries again now"
+        status = slot.backup
+        hint = f"shoal volume backup {name} tries again now; if the cause is unclear, check the repository {location}"
         if status is None or slot.removed_at:
             continue
         if "not enough disk space" in status.error:

@@ -83,6 +83,7 @@ _PLACEMENT: Final = (
 )
 _VOLUMES: Final = (
     "node {name}|node {name} is down|node {name} has left the swarm|node {name} no longer takes tasks",
+    "node {name} was down",
     "node {name} runs a release {...}|node {name} has a newer copy|node {name} may still run the task {...}",
     "node {name}, which has the volumes, {...}|node {name} has no complete copy of the volumes",
     "node {name} lacks {path}, which the service mounts|the standby copy on node {...}",

@@ -176,7 +176,8 @@ class VolumeApi:
                 async with turns, asyncio.timeout(LIST_S):
                     inventories[node_id] = (await self._query_node(view, node_id, query)).volumes
             except (ShoalError, TimeoutError) as error:
-                warnings.append(f"the list lacks volumes of node {view.node_name(node_id)}: {str(error) or 'timeout'}")
+                reason = str(error) or "timeout"
+                warnings.append(f"the list may lack volumes of node {view.node_name(node_id)}: {reason}")
 
         await asyncio.gather(*map(ask, node_ids))
         return inventories, sorted(warnings)

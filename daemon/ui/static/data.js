@@ -26,7 +26,23 @@ export function data(context) {
   const backup = el("div", null, el("p.quiet", null, "Not known yet."));
   const problems = troubleList(TROUBLES_MAX);
   const trouble = section("Problems", problems.element);
-  const list = volumeList(context, { loaded: (site) => fill(backup, siteFacts(site)) });
+  let nodesWithData = new Set();
+  const isAboutData = (each) =>
+    ["backup", "volumes"].includes(each.about) || nodesWithData.has(each.id) || each.consequences?.some(isAboutData);
+
+  function update() {
+    const found = context.model.troubles().filter(isAboutData);
+    problems.show(found);
+    trouble.hidden = !found.length;
+  }
+
+  function loaded(site, volumes) {
+    fill(backup, siteFacts(site));
+    nodesWithData = new Set(volumes.map((each) => each.NodeID).filter(Boolean));
+    update();
+  }
+
+  const list = volumeList(context, { loaded });
   const head = el("div", null, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Data"), el("h1", null, "Data"));
   return {
     title: "Data",
@@ -38,12 +54,7 @@ export function data(context) {
       section("Backup of the site", backup),
       section("All nodes", list.element),
     ),
-    update() {
-      const isAboutData = (each) => ["backup", "volumes"].includes(each.about) || each.consequences?.some(isAboutData);
-      const found = context.model.troubles().filter(isAboutData);
-      problems.show(found);
-      trouble.hidden = !found.length;
-    },
+    update,
     close: list.close,
   };
 }

@@ -43,7 +43,7 @@ function describeDelay(model) {
   if (!overdue.requests.size) return [];
   return [
     "Waiting for a response",
-    "A request has waited long. If this UI is open in other windows, close some: a browser has only six connections to a server.",
+    "A request has waited long, so the state below may be old. The manager may hang or be unreachable. If this UI is open in other windows, close some: a browser has only six connections to a server.",
   ];
 }
 

@@ -106,11 +106,12 @@ function stranger(message) {
 }
 
 /** A new login link may have another port, and so cannot reach this tab's drafts. */
-function showDraft({ name, text }) {
+function showDraft({ name, text, isSent }) {
   const label = `Compose file of ${name || "a new stack"}`;
   const file = el("textarea.file", { rows: 16, wrap: "off", readonly: true, "aria-label": label });
   file.value = text;
-  return section(label, el("p", null, "It has not been deployed. Copy it before you close this tab."), file);
+  const state = isSent ? "Its deployment has begun: shoal history shows the result." : "It has not been deployed.";
+  return section(label, el("p", null, `${state} Copy it before you close this tab.`), file);
 }
 
 const keyInAddress = () => new URLSearchParams(location.hash.slice(1)).get("key");

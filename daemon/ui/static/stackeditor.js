@@ -23,12 +23,13 @@ const EXAMPLE = `services:
 `;
 
 function describeFile(known, { File, Failed }) {
-  if (!known) return "shoal deploy reads this file, with the meaning that it has for docker compose up.";
+  if (!known)
+    return "shoal deploy reads this file, with the meaning that it has for docker compose up. There is no shell or .env here, so a variable under environment needs its value.";
   if (File || Failed)
     return "The file that was last deployed from this page. It does not have later rollbacks, or changes from the command line.";
   return draftOf(known)
     ? "No deployment from this page has ended yet."
-    : "This stack was deployed from the command line, so its Compose file is in its project. Change it there.";
+    : "The swarm has no Compose file of this stack. If it was deployed from the command line, change the file in its project.";
 }
 
 /** `known`: the stack's name; empty for a new one. */

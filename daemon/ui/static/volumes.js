@@ -14,8 +14,9 @@ const REFRESH_MS = 5000;
 const when = (time) => (time ? before(seconds(time)) : "none yet");
 const share = (progress) => (progress ? `, ${bytes(progress.CopiedBytes)} of ${bytes(progress.TotalBytes)}` : "");
 
-function status({ Status, Transfer, Backup, Standby }) {
+function status({ Status, Transfer, Backup, Standby }, node) {
   return [
+    node?.State === "down" && "its node is down",
     Status,
     Transfer &&
       `${Transfer.Kind} to ${Transfer.Target}: ${Transfer.State}${share(Transfer.Progress)}${Transfer.Message && ` (${Transfer.Message})`}`,
@@ -26,6 +27,12 @@ function status({ Status, Transfer, Backup, Standby }) {
   ]
     .filter(Boolean)
     .join("; ");
+}
+
+function statusCell(volume, node) {
+  const text = status(volume, node);
+  const isProblem = node?.State === "down" || volume.Backup?.Error || volume.Standby?.Error;
+  return text ? el(isProblem ? "span.problem" : "span", null, text) : "–";
 }
 
 function lastSnapshot(volume) {
@@ -56,7 +63,7 @@ function leftOverNote({ Name, Node, Owners }) {
   );
 }
 
-/** Of a `service`, by its ID, of a `stack`, or else all data. `loaded` gets each report of the site. */
+/** Of a `service`, by its ID, of a `stack`, or else all data. `loaded` gets each report of the site, and the rows. */
 export function volumeList({ model, readOnly }, { service = "", stack = "", loaded = () => {} } = {}) {
   const [list, snapshots, sizes] = [el("div", null, el("p.quiet", null, "Not known yet.")), el("div"), new Map()];
   // Measuring reads the inode of every file, so it never repeats by itself. A stack's page, which is opened often,
@@ -197,7 +204,7 @@ export function volumeList({ model, readOnly }, { service = "", stack = "", load
     );
     const Volumes = stack ? all.filter((each) => isOfStack(model, each, stack)) : all;
     latest = Volumes;
-    if (site) loaded(site);
+    if (site) loaded(site, Volumes);
     measure.hidden = !Volumes.length;
     const key = (each) => `${each.NodeID}/${nameOf(each)}`;
     for (const each of Volumes) if (each.Size >= 0) sizes.set(key(each), each.Size);
@@ -213,9 +220,7 @@ export function volumeList({ model, readOnly }, { service = "", stack = "", load
           usersOf(each).flatMap((slot, at) => [at > 0 && ", ", user(slot)]),
           site || each.Backup?.Time ? lastSnapshot(each) : "unknown",
           each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",
-          status(each)
-            ? el(each.Backup?.Error || each.Standby?.Error ? "span.problem" : "span", null, status(each))
-            : "–",
+          statusCell(each, model.nodes.get(each.NodeID)),
           !readOnly && buttons(each),
         ]),
         { empty: "No data." },

@@ -228,3 +228,18 @@ async def test_a_task_stays_with_its_volume_on_the_busier_node(swarm_lab: Lab, b
         await tab.until_in(".outcome", "Started.")
         assert swarm.running("old_db", 1)[0]["NodeID"] == first["NodeID"]
     swarm_lab.docker("m1", "service", "rm", "old_db", "load")
+
+
+async def test_the_page_of_data_marks_the_data_of_a_lost_node(swarm_lab: Lab, browser: Browser) -> None:
+    flags = ("-q", "--name=kept", "--constraint=node.hostname==w2", "--mount=src=kept,dst=/data")
+    flags += ("--label=shoal.volumes=move", "--stop-grace-period=1s")
+    swarm_lab.docker("m1", "service", "create", *flags, "busybox", "sleep", "1d")
+    with serve_web_ui(swarm_lab.socket("m1")) as link:
+        tab = await browser.open(link)
+        await tab.click("nav a", "Data")
+        await tab.until_in("main", "kept.1", without="is down")
+        swarm_lab.power_off("w2")
+        await tab.until_in("div.data td .problem", "its node is down")
+        await tab.until_in("section[aria-label=Problems]", "Node w2 is down")
+    swarm_lab.start("w2")
+    swarm_lab.docker("m1", "service", "rm", "kept")

@@ -144,7 +144,7 @@ async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_p
             await tab.until_in(".log", "ready for queries", without="panic")
 
             await tab.click(".tabs a", "Settings")
-            await tab.until_text("This stack was deployed from the command line")
+            await tab.until_text("The swarm has no Compose file of this stack")
             assert not await tab.run("document.querySelector('textarea').offsetParent")
 
             await tab.click(".tabs a", "Deployments")

@@ -18,7 +18,7 @@ OWN = [
     "exits with code 1 after 5 s, 4 times in 2 min",
     "its node is drained, but its replacement is not running and healthy yet; it stops within 4 min",
     'invalid mount config for type "bind": bind source path does not exist: /srv/data (on w1)',
-    "the last backup is 90 min old; node w1 is down",
+    "the last backup is 90 min old; node w1 was down",
     "waiting for service shop_db, which does not exist",
     "starting container failed: unable to find user nobody2: no matching entries in passwd file",
     "no suitable node (1 node not available for new tasks): the label shoal.volumes=move keeps the task on node m1",
