@@ -23,6 +23,10 @@ class ShoalError(Exception):
         """The text for users. If the cause is a full or failing disk, the text names the disk."""
         return diskerrors.explain_message(self._message, self.__cause__ or self.__context__)
 
+    def reword(self, message: str, *, legacy_message: str = "") -> ShoalError:
+        """An error of the same kind, for a caller that adds what it was doing."""
+        return type(self)(message, legacy_message=legacy_message)
+
 
 class NotFound(ShoalError):
     """The named object does not exist."""
@@ -91,3 +95,7 @@ KINDS: tuple[type[ShoalError], ...] = (
     Cancelled,
     Internal,
 )
+
+
+def kind_of(error: BaseException) -> type[ShoalError]:
+    return next((kind for kind in KINDS if isinstance(error, kind)), Internal)

@@ -61,15 +61,15 @@ def _reports_full_disk(error: BaseException) -> bool:
     return getattr(error, "errno", 0) in _FULL or _sqlite_code(error) == sqlite3.SQLITE_FULL
 
 
-def refuses(directory: Path, size: int) -> str:
-    """Why the disk of a directory does not take a file of this size; empty: it does. Blocking."""
+def refuses(directory: Path, size: int) -> OSError | None:
+    """Why the disk of a directory does not take a file of this size; None: it does. Blocking."""
     try:
         with tempfile.TemporaryFile(dir=directory) as file:
             os.posix_fallocate(file.fileno(), 0, size)
             os.fsync(file.fileno())
     except OSError as error:
-        return describe(error)
-    return ""
+        return error
+    return None
 
 
 def describe(error: BaseException) -> str:

@@ -8,7 +8,7 @@ both writes and recognizes it, and `tests/wirenames` pins them. Other details ne
 import re
 from typing import ClassVar, Final
 
-from api.errors import Conflict, Forbidden, ShoalError, Unavailable
+from api.errors import Conflict, Forbidden, ShoalError, Unavailable, kind_of
 
 
 class CodedError(ShoalError):
@@ -20,6 +20,10 @@ class CodedError(ShoalError):
         self.details = details
         sentence = next(text for text in self.SENTENCES if all(details[name] for name in _DETAIL.findall(text)))
         super().__init__(sentence.format_map(details))
+
+    def reword(self, message: str, *, legacy_message: str = "") -> ShoalError:
+        """Without the code, which says something about the call that has failed, and not about its caller."""
+        return kind_of(self)(message, legacy_message=legacy_message)
 
 
 class NotLeader(CodedError, Unavailable):

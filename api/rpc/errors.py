@@ -40,8 +40,7 @@ _KINDS = {name: kind for kind, (name, _) in _WIRE.items()}
 
 def to_status(error: errors.ShoalError) -> tuple[grpc.StatusCode, str]:
     """The status and details a server answers with."""
-    kind = next(kind for kind in errors.KINDS if isinstance(error, kind))
-    name, status = _WIRE[kind]
+    name, status = _WIRE[errors.kind_of(error)]
     return status, f"{name}: {error.message}"
 
 

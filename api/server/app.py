@@ -283,7 +283,7 @@ class App:
             raise ConnectionResetError(f"the request failed after the response had started: {message}")
         if status == 304:
             return web.Response(status=304)
-        kind = next((candidate for candidate in errors.KINDS if isinstance(error, candidate)), errors.Internal)
+        kind = errors.kind_of(error)
         # The other kinds describe the client's own request, and clients match their texts.
         if kind in (errors.Internal, errors.Upstream) and not is_admin(request):
             message = hide_quotation(message)

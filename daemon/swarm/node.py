@@ -258,14 +258,16 @@ class SwarmMember:
     async def _lacks_disk(self) -> bool:
         """Whether the disk refuses what a manager writes. The manager starts once the disk takes that again; until then
         this node is a worker."""
-        problem = await asyncio.to_thread(diskerrors.refuses, self._directory, FREE_BYTES)
+        error = await asyncio.to_thread(diskerrors.refuses, self._directory, FREE_BYTES)
+        if error is None:
+            return False
+        problem = diskerrors.describe(error)
         # Without this manager there may be no quorum to remove the service that has filled the disk.
-        if diskerrors.NO_SPACE in problem and spare_bytes(self._directory / LOG_FILE) >= RESERVE_BYTES_MIN:
+        if diskerrors.is_caused_by_full_disk(error) and spare_bytes(self._directory / LOG_FILE) >= RESERVE_BYTES_MIN:
             log.warning("the manager starts on the space that its log has reserved: %s", problem)
             return False
-        if problem:
-            self._without_disk(problem)
-        return bool(problem)
+        self._without_disk(problem)
+        return True
 
     def _without_disk(self, problem: str) -> None:
         self.error = f"the manager waits for its disk: {problem}"

@@ -272,7 +272,7 @@ class Restic:
                 await self._check_index()
         except ShoalError as error:
             outcome = await self._mark_as_failed(summary.snapshot_id, tag)
-            raise type(error)(f"{outcome}: {error.message}") from None
+            raise error.reword(f"{outcome}: {error.message}") from None
         return summary.snapshot_id[:8]
 
     async def _mark_as_failed(self, snapshot: str, tag: str) -> str:

@@ -138,7 +138,7 @@ async def download(
     try:
         await Watchdog(directory).run(restic.restore(snapshot_id, names, directory), stall_s=float("inf"))
     except Upstream as error:
-        raise type(error)(
+        raise error.reword(
             f"snapshot {snapshot_id} did not restore: {error.message}. If the cause has passed, try again. "
             f"{previous}. {REPOSITORY_ADVICE}"
         ) from None

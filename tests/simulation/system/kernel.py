@@ -196,7 +196,7 @@ def _programs(world):
         checksumhelper.reading = checksumhelper.writing = programs.Helper
     Replica._changed_since_flush = unknown_changes
     LocalVolumes._guarded = lambda *args: contextlib.nullcontext()
-    diskerrors.refuses = lambda directory, size: ""
+    diskerrors.refuses = lambda directory, size: None
     cli.swarm.common.compose.docker_program = lambda: "docker"
     cli.swarm.common.compose.subprocess = client.compose_program(world)
     with contextlib.suppress(ImportError):  # release 0.3.1 runs git from that module

@@ -43,6 +43,11 @@ def test_an_error_that_only_has_the_same_words_is_not_taken_for_a_coded_one():
     assert type(receive("Forbidden: the volume's node n1 was removed from the swarm")) is Forbidden
 
 
+def test_a_caller_that_rewords_a_coded_error_keeps_only_its_kind():
+    error = NodeRemoved("n1").reword("Cannot restart container c: it was removed", legacy_message="old")
+    assert (type(error), error.legacy_message) == (Forbidden, "old")
+
+
 def test_an_unknown_code_leaves_the_kind():
     received = receive("Unavailable: busy", [(CODE_KEY, msgspec.msgpack.encode(("later", {"a": "b"})))])
     assert (type(received), received.message) == (Unavailable, "busy")

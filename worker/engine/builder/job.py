@@ -87,7 +87,7 @@ class Tools(msgspec.Struct, frozen=True):
             if self.limits.scope.has(grant):
                 raise
             remedy = self.limits.scope.describe_remedy([grant])
-            raise type(error)(
+            raise error.reword(
                 f"{error.message}. Check the name and the login. A copy on the manager needs a grant. {remedy}"
             ) from error
 

@@ -175,7 +175,7 @@ class VolumeStore:
                 mountpoint=(known.mountpoint if known else None) or await plugin.path(name),
             )
         except ShoalError as error:
-            raise type(error)(f"create {name}: {error.message}") from None
+            raise error.reword(f"create {name}: {error.message}") from None
         await self._save(record)
         self._events.publish("volume", "create", name, {"driver": driver})
         return self._to_view(record, created=known is None)
@@ -546,7 +546,7 @@ class VolumeStore:
                     raise
         except ShoalError as error:
             if not force:
-                raise type(error)(f"remove {record.name}: {error.message}") from None
+                raise error.reword(f"remove {record.name}: {error.message}") from None
             log.warning("volume forgotten volume=%s driver=%s error=%s", record.name, record.driver, error)
 
     async def prune(self, filters: Mapping[str, Sequence[str]]) -> VolumePruneReport:

@@ -257,7 +257,7 @@ class _Copy:
         try:
             commit = await git.fetch(source, files, job.client.agent, keep=flags.get("keep-git-dir") == "true")
         except ShoalError as error:
-            raise type(error)(f"ADD failed: {error.message}") from error
+            raise error.reword(f"ADD failed: {error.message}") from error
         job.taken.repositories[address] = commit
         if not commit.startswith(self._checksum):
             raise InvalidArgument(f"ADD failed: expected checksum to match {self._checksum}, got {commit}")
@@ -277,7 +277,7 @@ class _Copy:
         try:
             got = await download(address, scratch / "download", tools.disk)
         except ShoalError as error:
-            raise type(error)(f"ADD failed: {error.message}") from error
+            raise error.reword(f"ADD failed: {error.message}") from error
         job = self._layers.job
         if flags.get("checksum") or job.request.accounted:
             digest = await tools.disk.run(_sha256, scratch / "download")

@@ -317,7 +317,7 @@ class LayerBuilder:
                 view = await self.ensure_image(named or name, job.platform, self.reporter.on_pull_progress, pull=False)
                 files = self.files_of(view.id, job.platform)
         except (NotFound, Upstream) as error:
-            raise type(error)(f"invalid from flag value {name}: {error.message}") from error
+            raise error.reword(f"invalid from flag value {name}: {error.message}") from error
         job.pin_image(view.id)
         return Origin(view.layers, view.id, files)
 

@@ -162,7 +162,7 @@ class Lifecycle:
                 await self._start_afresh(container)
             except ShoalError as error:
                 where = f"Cannot restart container {ref}: "
-                raise type(error)(
+                raise error.reword(
                     where + error.message, legacy_message=error.legacy_message and where + error.legacy_message
                 ) from error
         self._deps.events.publish("container", "restart", container.id, container.attributes())
@@ -272,7 +272,7 @@ class Lifecycle:
                 with self._deps.store.reserve(check_name(f"/{name.removeprefix('/')}"), container.id) as checked:
                     await self._deps.store.save(container, name=checked)
             except (Conflict, InvalidArgument) as error:
-                raise type(error)(f"Error when allocating new name: {error.message}") from None
+                raise error.reword(f"Error when allocating new name: {error.message}") from None
             await self._deps.networks.rename(container.id, checked)
             for other in self._deps.store.all():
                 await self._deps.store.change(other, lambda record: _changes_for_renamed_link(record, old, checked))
@@ -291,7 +291,7 @@ class Lifecycle:
 def _kill_error(ref: str, error: ShoalError) -> ShoalError:
     """The error, with the words for the failed kill before it."""
     legacy_message = f"Cannot kill container: {ref}: {error.legacy_message or error.message}"
-    return type(error)(f"{_KILLING}{ref}: {error.message}", legacy_message=legacy_message)
+    return error.reword(f"{_KILLING}{ref}: {error.message}", legacy_message=legacy_message)
 
 
 async def _return_at_once(code: int) -> int:
