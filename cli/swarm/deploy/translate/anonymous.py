@@ -16,7 +16,7 @@ from api.rules.labels import disposable
 from api.rules.specs.specparts import image_and_build, with_container
 from api.types.base import Api
 from api.types.container import ContainerBrief, MountPoint
-from api.types.labels import ANONYMOUS_LABEL, VOLUMES
+from api.types.labels import ANONYMOUS_LABEL, DISPOSABLE, VOLUMES
 from api.types.mountsharing import holds_data, is_anonymous, repository_of
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
 from api.types.swarm_views import TaskView
@@ -55,15 +55,12 @@ def name_volumes(
     )
     in_use = _find_volumes_in_use(lookups, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
-    is_same_image = before is not None and repository_of(before.task_template) == repository_of(spec.task_template)
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
-    # A later tag may drop its `VOLUME` line, and still keep its files there.
-    kept = {path for path in named if not disposable.covers_path(spec.labels, path)} if is_same_image else set()
     # Only the image says whether a volume that the file lacks is its `VOLUME`, or was removed from the file.
-    is_undeclared = not named.keys() <= declared.keys() | kept
+    is_undeclared = not named.keys() <= declared.keys()
     if current is None or _may_differ(current.spec, spec) or (is_undeclared and _is_local_build(lookups, spec)):
         try:
-            paths = kept | set(map(_normalize_path, lookups.fetch_instructions(spec).volumes))
+            paths = set(map(_normalize_path, lookups.fetch_instructions(spec).volumes))
         except ShoalError as error:
             text = f"{UNREAD}: {error.message}"
             # Only a single replica gets lasting volumes, so no other service loses anything.
@@ -71,6 +68,14 @@ def name_volumes(
                 service.risks.append(text)
             else:
                 yield f"{spec.name}: {text}"
+        if before is not None and _is_later_tag(before, spec):
+            for path in sorted(named.keys() - declared.keys() - paths):
+                if not disposable.covers_path(spec.labels, path):
+                    paths.add(path)
+                    yield (
+                        f"{spec.name}: keeps its volume at {path}, which neither the file nor the image declares any "
+                        f"more. To drop it with the next image, list {path} in the label {DISPOSABLE}"
+                    )
     anonymous = {path for path, mount in declared.items() if mount.type == "volume" and not mount.source}
     copied = {
         _normalize_path(secret.file.name)
@@ -201,6 +206,13 @@ def _may_differ(before: ServiceSpec, spec: ServiceSpec) -> bool:
     targets = {mount.target for mount in mounts_of(spec)}
     unmounted = any(mount.target not in targets and not is_anonymous(mount) for mount in mounts_of(before))
     return unmounted or image_and_build(before) != image_and_build(spec)
+
+
+def _is_later_tag(before: ServiceSpec, spec: ServiceSpec) -> bool:
+    """Such an image may drop its `VOLUME` line, and still keep its files there. The author of a build drops that line
+    to get the files that the volume hides (`checks/hiddenfiles.py`), and the managers then ask for the flag."""
+    is_build = IMAGE_ID in spec.task_template.container_spec.labels
+    return not is_build and repository_of(before.task_template) == repository_of(spec.task_template)
 
 
 def _is_local_build(lookups: ImageLookups, spec: ServiceSpec) -> bool:

@@ -9,7 +9,7 @@ from api.types.auth import LIMIT_REACHED
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.swarm import ContainerSpec, Mount, ServiceSpec, TaskSpec, UpdateConfig, VolumeOptions
 from api.types.volumeviews import Images
-from cli.swarm.deploy.model import STACK, StackService
+from cli.swarm.deploy.model import IMAGE_ID, STACK, StackService, mounts_of
 from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.deploy.translate import anonymous, deferred
 from cli.swarm.deploy.translate.images import may_arrive_unread
@@ -105,3 +105,43 @@ def test_a_rename_keeps_the_volume_of_the_old_task(monkeypatch, path, labels, co
     assert not list(anonymous.find_abandoned(ImageLookups(Manager()), renamed, [old], ["a" * 64]))
     unrelated = TaskSpec(container_spec=ContainerSpec(image="minio", args=["server"], mounts=[mount]))
     assert not list(anonymous.find_abandoned(ImageLookups(Manager()), ServiceSpec(task_template=unrelated), [old]))
+
+
+def without_declaration(monkeypatch, before, after, labels=()):
+    """Update a service with an anonymous volume at /www, which neither the file nor the image declares any more.
+    Returns the targets of its mounts, and the notes."""
+    monkeypatch.setattr(anonymous, "tasks_of", lambda *_: [])
+    lookups = ImageLookups(Manager())
+    monkeypatch.setattr(lookups, "fetch_instructions", lambda _: SimpleNamespace(volumes=[]))
+    monkeypatch.setattr(lookups, "find_local_image", lambda _: object())
+
+    def make_spec(image, *mounts):
+        name, _, build = image.partition("#")
+        container = ContainerSpec(image=name, labels={IMAGE_ID: build} if build else {}, mounts=list(mounts))
+        return ServiceSpec(
+            name="site_app",
+            labels={STACK: "site"} | dict(labels),
+            task_template=TaskSpec(container_spec=container),
+            update_config=UpdateConfig(),
+            rollback_config=UpdateConfig(),
+        )
+
+    options = VolumeOptions(labels={ANONYMOUS_LABEL: "/www"})
+    mount = Mount(type="volume", source="www-{{.Task.Slot}}", target="/www", volume_options=options)
+    service = StackService(spec=make_spec(after), after=[])
+    notes = list(anonymous.name_volumes(lookups, service, Deployed("id", 1, make_spec(before, mount)), None))
+    return [mount.target for mount in mounts_of(service.spec)], notes
+
+
+@pytest.mark.parametrize("build", ["app#old", "app#new"])
+def test_a_build_drops_the_volume_that_its_author_has_removed(monkeypatch, build):
+    """That is the printed way to get files that the volume hides. The managers refuse it without the flag."""
+    assert without_declaration(monkeypatch, "app#old", build) == ([], [])
+
+
+def test_a_later_tag_keeps_an_undeclared_volume_and_says_how_to_drop_it(monkeypatch):
+    targets, (note,) = without_declaration(monkeypatch, "app:1", "app:2")
+    assert targets == ["/www"]
+    assert "list /www in the label shoal.disposable" in note
+    assert without_declaration(monkeypatch, "app:1", "app:2", {"shoal.disposable": "/www"}) == ([], [])
+    assert without_declaration(monkeypatch, "app:2", "app:2") == (["/www"], [])
