@@ -266,6 +266,14 @@ def test_an_empty_directory_of_a_finished_job_is_not_new_while_another_node_is_s
     assert not texts(swarm.admit(stack_of(services), silent=["w2"]).plan)
 
 
+def test_a_directory_of_a_service_without_replicas_is_new_only_when_it_is_added_or_started() -> None:
+    swarm, services = Swarm(), {"console": at("/srv/a", replicas=0)}
+    swarm.deploy(services, homes=())
+    assert not texts(swarm.admit(stack_of(services), silent=["w2"]).plan)
+    for edited in (at("/srv/a"), at("/srv/b", replicas=0)):
+        assert "may be on w2" in "".join(texts(swarm.admit(stack_of({"console": edited}), silent=["w2"]).plan))
+
+
 @pytest.mark.parametrize("source", ["data", "/etc/localtime", "/var/run/docker.sock"])
 def test_a_silent_node_does_not_hold_up_a_new_volume_or_a_file_of_the_host(source: str) -> None:
     assert not texts(plan({"db": at(source)}, silent=["w1"]))

@@ -149,12 +149,19 @@ def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
         # When that node returns, it reports its volumes, but not its directories. An automatic rollback never asks.
         paths = [] if plan.request.is_restore else list(filter(is_path, unknown))
         paths = [path for path in paths if not copies.recorded_nodes(plan, path)]  # those are known to be empty
+        paths = [path for path in paths if not _stays_unused(group, path)]
         if named := [name for name in unknown if name in paths or copies.is_only_in_history(plan, name)]:
             text = f"{describe_place(named[0])} may be on {plan.node_names(plan.survey.silent)}, which did not respond"
             plan.refuse_unless_allowed(
                 group, text, "Start that node, or remove it with shoal node remove NODE", places=named
             )
     return {name: nodes for name, nodes in needs.items() if nodes}
+
+
+def _stays_unused(group: Sequence[Planned], path: str) -> bool:
+    """Whether its services already mount the directory, and get no replica. A deployment that adds one checks it."""
+    users = [service for service in group if path in host_directories_of(service)]
+    return all(path in service.earlier_places and not service.replicas for service in users)
 
 
 def _read_only_volumes(service: Planned) -> set[str]:
