@@ -5,6 +5,7 @@ Nothing is undone: each simulation has a process of its own (`search.py`).
 
 import asyncio
 import contextlib
+import importlib
 import itertools
 import os
 import queue
@@ -21,7 +22,6 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 import api.client.client
 import cli.swarm.common.compose
-import cli.swarm.common.failover
 import cli.swarm.deploy.lock
 import daemon.swarm.addresses
 import daemon.swarm.node
@@ -102,10 +102,12 @@ def _threads(loop):
 
     make_health, taskhealth.Health.__init__ = taskhealth.Health.__init__, note_process
     signal.signal = lambda number, handler: signal.SIG_DFL
-    cli.swarm.deploy.lock.threading = cli.swarm.common.failover.threading = SimpleNamespace(
+    threading = cli.swarm.deploy.lock.threading = SimpleNamespace(
         Thread=lambda target, **options: Thread(loop, target), Event=client.Event
     )
-    cli.swarm.common.failover.queue = SimpleNamespace(SimpleQueue=client.Queue, Empty=queue.Empty)
+    with contextlib.suppress(ModuleNotFoundError):  # release 0.3.1 has no failover
+        failover = importlib.import_module("cli.swarm.common.failover")
+        failover.threading, failover.queue = threading, SimpleNamespace(SimpleQueue=client.Queue, Empty=queue.Empty)
 
 
 def _disks():
