@@ -521,7 +521,7 @@ def test_a_backup_and_a_restore_name_the_owner_of_shared_data():
     assert (shared["web.1"], shared["jobs.1"]) == ("", "data is in the backups of web")
 
 
-@pytest.mark.parametrize(("error", "hint"), [("not enough disk space on node a", "free disk"), ("403", "check the")])
+@pytest.mark.parametrize(("error", "hint"), [("not enough disk space on node a", "free disk"), ("403", "shoal volume")])
 def test_the_hint_for_a_full_disk_says_to_free_space(error, hint):
     service = deployed(labels={"shoal.backup": "@daily"}, status=replace(WAITING, error=error))
     (fault,) = problems.find_volume_problems(view_of(SITE, node(), service), service, NIGHT)
