@@ -52,14 +52,14 @@ export const affected = (label, lines) =>
   );
 
 /** A button that removes an object after a question. `then` follows. Its key keeps `fill` from reusing it for another object.
- * The button outlasts changes of its row, so `describe()` reads the object anew. It returns the dialog's `words`, and
+ * The button outlasts changes of its row, so `describe()` reads the object again. It returns the dialog's `warning`, and
  * whatever else must stay the same. */
 export function removing(name, path, then, { describe = () => ({}), values = {} } = {}) {
   const ask = () =>
     confirmed(name, {
       read: async () => ({ shown: await describe() }),
       ask: ({ shown }, sure) =>
-        sure(`Remove ${name}`, el("p", null, shown.words ?? "This cannot be undone."), "Remove"),
+        sure(`Remove ${name}`, el("p", null, shown.warning ?? "This cannot be undone."), "Remove"),
       async act() {
         await remove(path, values);
         await then();

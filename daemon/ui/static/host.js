@@ -121,7 +121,7 @@ export function host({ model, readOnly, reader }) {
           reader ? "" : bytes(each.SizeRw ?? 0),
           gone(named(each), `containers/${each.Id}`, true, {
             values: { force: "true" },
-            describe: anew("Containers", "Id", each, (now) => ({ words: describeRemoval(now) })),
+            describe: readAgain("Containers", "Id", each, (now) => ({ warning: describeRemoval(now) })),
           }),
         ]),
         { empty: "No containers." },
@@ -139,8 +139,8 @@ export function host({ model, readOnly, reader }) {
           each.Containers > 0 ? plural(each.Containers, "container") : "nobody",
           gone(each.RepoTags?.[0] ?? each.Id.slice(7, 19), `images/${each.Id}`, !(each.Containers > 0), {
             values: { force: "true" },
-            describe: anew("Images", "Id", each, ({ RepoTags, Containers }) => ({
-              words: `${RepoTags?.length ? `Its tags are removed with it: ${RepoTags.toSorted().join(", ")}. ` : ""}This cannot be undone.`,
+            describe: readAgain("Images", "Id", each, ({ RepoTags, Containers }) => ({
+              warning: `${RepoTags?.length ? `Its tags are removed with it: ${RepoTags.toSorted().join(", ")}. ` : ""}This cannot be undone.`,
               Containers,
             })),
           }),
@@ -159,8 +159,8 @@ export function host({ model, readOnly, reader }) {
           reader ? "" : bytes(Math.max(0, each.UsageData?.Size ?? 0)),
           usersOf(each).join(", ") || "nobody",
           gone(each.Name, `volumes/${each.Name}`, !usersOf(each).length, {
-            describe: anew("Volumes", "Name", each, ({ UsageData, CreatedAt }) => ({
-              words: `Its data (${bytes(Math.max(0, UsageData?.Size ?? 0))}) will be deleted. This cannot be undone.`,
+            describe: readAgain("Volumes", "Name", each, ({ UsageData, CreatedAt }) => ({
+              warning: `Its data (${bytes(Math.max(0, UsageData?.Size ?? 0))}) will be deleted. This cannot be undone.`,
               CreatedAt,
             })),
           }),
@@ -190,7 +190,7 @@ export function host({ model, readOnly, reader }) {
   }
 
   /** For `removing`: what `describe` says of this object of the host now. */
-  const anew = (kind, key, object, describe) => async () => {
+  const readAgain = (kind, key, object, describe) => async () => {
     const now = (await load())[kind].find((each) => each[key] === object[key]);
     if (!now) throw new Error("It no longer exists.");
     return describe(now);

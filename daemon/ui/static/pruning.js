@@ -43,7 +43,7 @@ const KINDS = {
   networks: ["network", empty],
 };
 
-/** `load`: shows the host's objects anew, and returns them. */
+/** `load`: shows the host's objects again, and returns them. */
 export function pruning(model, kind, load) {
   const [name, preview] = KINDS[kind];
   async function ask({ shown: going }, sure) {

@@ -169,7 +169,7 @@ export function serviceActions(model, id, changed) {
     "Promote…",
   );
   const removal = el("button", { type: "button", click: () => doing(removal, removeService) }, "Remove…");
-  const anew = el("button", { type: "button", click: () => doing(anew, replaceTasks) });
+  const replacing = el("button", { type: "button", click: () => doing(replacing, replaceTasks) });
 
   function scale() {
     const count = Number(replicas.value);
@@ -190,7 +190,7 @@ export function serviceActions(model, id, changed) {
   const updating = field("Image", picture, "Update…", setImage, changed);
 
   return {
-    element: el("div", null, el("div.actions", null, scaling, updating, promoting, anew, back, removal), warnings),
+    element: el("div", null, el("div.actions", null, scaling, updating, promoting, replacing, back, removal), warnings),
     labels: field("Labels of the service", labels, "Save labels…", saveLabels, changed),
     /** With the service's inspection. */
     show({ Spec, PreviousSpec }) {
@@ -203,7 +203,7 @@ export function serviceActions(model, id, changed) {
     },
     /** With its row of the feed. */
     update(row) {
-      fill(anew, row.Scheduled ? "Run now…" : isJob(row) ? "Run again…" : "Replace all tasks…");
+      fill(replacing, row.Scheduled ? "Run now…" : isJob(row) ? "Run again…" : "Replace all tasks…");
       removal.ariaLabel = `Remove ${row.Name}…`;
       promoting.hidden = !row.CanaryTasks;
     },
