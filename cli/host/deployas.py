@@ -14,7 +14,7 @@ COMMANDS = (
     "cli.swarm.stacks.remove",
     "cli.swarm.stacks.suspension",
 )
-MODULES = (*COMMANDS, "encodings.idna", "gzip", "locale", "pwd", "shutil", "_strptime")
+MODULES = (*COMMANDS, "encodings.idna", "encodings.utf_8_sig", "gzip", "locale", "pwd", "shutil", "_strptime")
 
 
 def main(user: str, *words: str) -> int:
