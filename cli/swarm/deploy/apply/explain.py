@@ -24,7 +24,7 @@ from cli.swarm.deploy.apply.driver import Driver
 from cli.swarm.deploy.apply.failure import indent, list_lines
 from cli.swarm.deploy.apply.joboutput import read_output
 from cli.swarm.deploy.apply.rollout import Rollout
-from cli.swarm.deploy.masking import mask
+from cli.swarm.deploy.masking import mask, with_variables_of
 from cli.swarm.deploy.progress import describe_task_reason
 from cli.swarm.deploy.swarm import to_deployed
 
@@ -125,7 +125,8 @@ def _explain_task(client: Client, task: TaskView, private_values: Collection[str
             yield Line("it exceeded its memory limit")
         if state.health:
             for check in state.health.log[-1:]:
-                yield Line(f"last health check: exit {check.exit_code}: ", mask(check.output.strip(), private_values))
+                output = mask(check.output.strip(), with_variables_of(task, private_values))
+                yield Line(f"last health check: exit {check.exit_code}: ", output)
     yield from _read_log(client, task, private_values)
 
 
@@ -149,4 +150,5 @@ def _read_log(client: Client, task: TaskView, private_values: Collection[str]) -
         text = read_output(client, task, LOG_LINES)
     except ShoalError, ValueError:
         return []
-    return [Line(LOG_PREFIX, mask(line, private_values), is_log=True) for line in text.splitlines()]
+    hidden = with_variables_of(task, private_values)
+    return [Line(LOG_PREFIX, mask(line, hidden), is_log=True) for line in text.splitlines()]

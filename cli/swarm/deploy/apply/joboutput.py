@@ -15,7 +15,7 @@ from cli import output
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply.rollout import Rollout
 from cli.swarm.deploy.apply.submit import Watch
-from cli.swarm.deploy.masking import mask
+from cli.swarm.deploy.masking import mask, with_variables_of
 
 LINES_MAX: Final = 100
 """Of each job, with all its attempts."""
@@ -73,7 +73,8 @@ class JobOutput:
             new = lines[counts.get(task.id, 0) :]
             room = LINES_MAX - sum(counts.values()) if len(lines) < READ_MAX else 0
             counts[task.id] = counts.get(task.id, 0) + len(new[:room])
-            yield from (_format_line(line, private_values) for line in new[:room])
+            hidden = with_variables_of(task, private_values)
+            yield from (_format_line(line, hidden) for line in new[:room])
             if len(new) > room:
                 self._ended.add(name)
                 yield output.with_target(f"its output is too long to show here; shoal logs {name} has all of it")

@@ -45,9 +45,8 @@ class Swarm:
 
     def list_tasks(self, client, service):
         status = SimpleNamespace(container_status=object())
-        return [
-            SimpleNamespace(id=name, status=status, spec={"ContainerSpec": {"TTY": True}}) for name in ("old", "new")
-        ]
+        spec = {"ContainerSpec": {"TTY": True, "Env": ["SESSION=k8Qz=31x", "DEBUG", "MODE=production"]}}
+        return [SimpleNamespace(id=name, status=status, spec=spec) for name in ("old", "new")]
 
     def write(self, text, phase=Phase.WORKING, *, sent=True):
         self.log += text
@@ -83,6 +82,10 @@ def test_long_output_ends_with_the_command_for_the_rest(swarm):
     assert lines == [f"| {'x' * WIDTH_MAX}..."] * LINES_MAX
     assert last.endswith("logs migrate has all of it")
     assert swarm.write("more\n", Phase.DONE) == []
+
+
+def test_variables_that_only_the_tasks_spec_has_are_hidden(swarm):
+    assert swarm.write("bad session k8Qz=31x in production\n") == ["| bad session <hidden> in production"]
 
 
 def test_a_job_that_does_not_run_again_prints_nothing(swarm):
