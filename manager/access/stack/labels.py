@@ -41,10 +41,10 @@ def needs_of_service(owner: Ownership, spec: ServiceSpec) -> Iterator[Need]:
 
 def _has_retention(owner: Ownership, name: str, keep: str) -> bool:
     """Another retention could remove the snapshots, which must outlast a leaked certificate. Those of a removed service
-    stay under its name, so a new service needs the grant too, unless it returns as it was."""
+    stay under its name, so a new service needs the grant too, unless it returns as it last was."""
     present = owner.view.service_named(name)
     if present is None:
-        specs = owner.own_specs
+        specs = owner.list_recorded(name)[-1:]
     else:  # a deployment that fails returns to what it has replaced
         specs = [present.spec, *owner.list_restorable(stack_of(present.spec.labels))]
     return any(spec.name == name and spec.labels.get(KEEP) == keep for spec in specs)

@@ -93,6 +93,12 @@ class Ownership:
         last = max(revisions, key=lambda revision: revision.number, default=None)
         return [] if last is None or last.pending is None else last.pending.restorable
 
+    def list_recorded(self, name: str) -> list[ServiceSpec]:
+        """The specs that revisions have for one of the client's services, the oldest first."""
+        revisions = sorted(self.view.all(StackRevision), key=lambda revision: revision.number)
+        specs = (spec for revision in revisions for spec in revision.services if spec.name == name)
+        return [spec for spec in specs if self.owns(spec.labels)]
+
     @cached_property
     def _specs(self) -> list[ServiceSpec]:
         """All that run, or that a rollback can bring back."""

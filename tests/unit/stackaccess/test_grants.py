@@ -326,6 +326,19 @@ async def test_an_earlier_retention_does_not_lock_a_certificate_out(tmp_path):
         await world.refuses("POST", world.update(), with_retention("daily=7"), saying="keep=daily=7")
 
 
+async def test_a_removed_service_returns_only_with_its_last_retention(tmp_path):
+    async with world_in(tmp_path) as world:
+        await world.allow("label:shoal.backup.repository=s3:a.test/b")
+        for keep in ("last=1", "daily=30"):
+            revision = {"Token": "t", "Data": {}, "Services": [with_retention(keep)]}
+            await world.ok(world.admin, "POST", "/swarm/stacks/shop/revisions", revision)
+            await world.ok(world.admin, "POST", world.update(), with_retention(keep))
+            await world.ok(world.admin, "POST", "/swarm/stacks/shop/result", {"Token": "t", "Result": "succeeded"})
+        await world.ok(world.ci, "DELETE", "/services/shop_web")
+        await world.refuses("POST", "/services/create", with_retention("last=1"), saying="keep=last=1")
+        await world.ok(world.ci, "POST", "/services/create", with_retention("daily=30"))
+
+
 async def test_a_failed_deployment_may_restore_the_retention_that_it_has_dropped(tmp_path):
     async with world_in(tmp_path) as world:
         await world.allow("label:shoal.backup.repository=s3:a.test/b")
