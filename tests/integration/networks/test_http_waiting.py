@@ -384,6 +384,22 @@ def test_requests_that_come_before_a_crash_is_known_wait_too(run, options):
     run(test)
 
 
+def test_a_trusted_proxys_prefix_does_not_change_the_path_after_a_crash(run):
+    async def test(node):
+        options, trusted = {"path": "/,/api", "strip-prefix": "true"}, {"trusted_proxies": ["127.0.0.1"]}
+        await serve(node, options, 9, **trusted)
+        header = ("-H", "X-Forwarded-Prefix: /other")
+        statuses = asyncio.gather(node.status(f"{URL}/a", *header), node.status(f"{URL}/api/b", *header))
+        await await_streams(node, 2, "rules-")
+        await serve(node, options, **trusted)
+        await await_sleeping(node, 2)
+        await serve(node, options, 3, **trusted)
+        assert await statuses == [200, 200]
+        assert sorted(node.received) == ["GET /a", "GET /b"]
+
+    run(test)
+
+
 def test_a_request_that_has_waited_is_not_repeated_if_it_crashes_the_task(run):
     async def test(node):
         await lose_task(node, {})

@@ -285,6 +285,8 @@ def _strip_rules(policy: HttpPolicy, own: Sequence[str]) -> Iterator[str]:
     if not policy.strip_prefix or not paths:
         return
     yield "acl prefixed var(txn.route),field(6,|) -m reg '^/.'"
+    # After a crash, a request gets its prefix back from this header (`waiting.py`), so no client may supply it.
+    yield "http-request del-header X-Forwarded-Prefix"
     if policy.stripped:
         for path in sorted(paths, key=len):  # the longest one comes last, and so counts
             yield f"http-request set-header X-Forwarded-Prefix {path} if {{ path {path} }} || {{ path_beg {path}/ }}"
