@@ -61,6 +61,6 @@ def _report(decision: Decision, broken: Sequence[Address]) -> Report:
     staying = {}
     for name in sorted(decision.state.restorable & decision.facts.keys()):
         facts = decision.facts[name]
-        if not facts.is_new and not facts.is_job:
+        if facts.has_earlier_version and not facts.is_job:
             staying[name] = why_staying(facts, is_owner=name in list_owners(decision, broken)) or Code.CHANGES_DATA
     return Report(broken=broken, staying=staying)

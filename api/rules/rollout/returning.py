@@ -10,11 +10,13 @@ def choose_returning(terms: Terms, restorable: Collection[str], owners: Collecti
     """After a broken address, nothing shows which service is at fault. So all changed ones return, unless that could
     damage their data. `owners`: the services that had or have the broken addresses."""
     changed = {name: terms.services[name] for name in restorable if name in terms.services}
-    updated = {name for name, service in changed.items() if not service.is_new and not service.is_job}
-    new = {name for name, service in changed.items() if service.is_new and service.is_server}
+    updated = {name for name, service in changed.items() if service.has_earlier_version and not service.is_job}
+    new = {name for name, service in changed.items() if service.is_server} - updated
     rolling_back = {name for name in updated | new if changed[name].failure_action == "rollback"}
     returning = {name for name in updated if why_staying(changed[name], is_owner=name in owners) is None}
-    removed = terms.removed.intersection(restorable)
+    # A renamed service and its predecessor return together, or not at all.
+    superseded = {old for name in updated - returning for old in changed[name].upgraded_predecessors}
+    removed = terms.removed.intersection(restorable) - superseded
     if not removed:
         return returning | (new & rolling_back).intersection(owners)
     # A new service may be the successor of a removed one, and have its routes or ports.
@@ -28,4 +30,5 @@ def why_staying(service: Service, *, is_owner: bool = False) -> Code | None:
     """Returns None if an updated service returns to its earlier version."""
     if service.failure_action != "rollback":
         return Code.CONTINUES if service.failure_action == "continue" else Code.PAUSES
-    return Code.UPGRADED_FILES if service.may_upgrade_files and not is_owner else None
+    may_have_upgraded = service.may_upgrade_files or service.upgraded_predecessors
+    return Code.UPGRADED_FILES if may_have_upgraded and not is_owner else None

@@ -34,6 +34,8 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     has_data: bool = False
     may_upgrade_files: bool = False
     """It has data and another image. The old version of a database may damage what the new one has written."""
+    upgraded_predecessors: frozenset[str] = frozenset()
+    """As `may_upgrade_files`, after a rename: the removed services on whose data it runs with another image."""
     has_database_image: bool = False
     failure_action: str = "rollback"
     max_failure_ratio: float = 0.0
@@ -51,6 +53,11 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_server(self) -> bool:
         return not self.is_job and not self.is_scheduled
+
+    @property
+    def has_earlier_version(self) -> bool:
+        """Also under another name, if that version may not be able to read the data any more."""
+        return not self.is_new or bool(self.upgraded_predecessors)
 
     @property
     def is_new_server(self) -> bool:

@@ -14,7 +14,7 @@ from api.types.swarm import MONITOR_NS, ServiceSpec, UpdateConfig
 from api.types.volumelocations import SHARE_LABEL
 from base.clock import NS
 from cli.swarm.deploy.apply.interruptions import has_spec
-from cli.swarm.deploy.model import DATABASE_IMAGES, IMAGE_ID, mounts_of
+from cli.swarm.deploy.model import DATABASE_IMAGES, IMAGE_ID, mounts_of, written_sources_by_path
 from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job
 from cli.swarm.deploy.plan.revert import is_migration
@@ -148,6 +148,16 @@ class Scope:
         )
         return spec.name in self._plan.replaced | self._inherited | self._unproven or has_other_routes
 
+    def _list_predecessors(self, spec: ServiceSpec) -> list[ServiceSpec]:
+        """Returns the removed services on whose data this one begins to write."""
+        removed = [old for old in self._earlier if old.name in self._removed]
+        if not removed or is_periodic_or_job(spec):
+            return []
+        gained = set(written_sources_by_path(spec).values()).difference(
+            *(written_sources_by_path(old).values() for old in self._earlier if old.name == spec.name)
+        )
+        return [old for old in removed if not gained.isdisjoint(written_sources_by_path(old).values())]
+
     def _describe(self, spec: ServiceSpec, dependencies: frozenset[str]) -> Service:
         plan, name, config = self._plan, spec.name, spec.update_config or UpdateConfig()
         check = spec.task_template.container_spec.healthcheck
@@ -168,7 +178,10 @@ class Scope:
             is_scheduled=SCHEDULE in spec.labels,
             has_route=bool(httplabels.routes(spec.labels)),
             has_data=has_writable_data(mounts_of(spec)),
-            may_upgrade_files=_may_upgrade_files(spec, self._earlier),
+            may_upgrade_files=_may_upgrade_files(spec, [old for old in self._earlier if old.name == name]),
+            upgraded_predecessors=frozenset(
+                old.name for old in self._list_predecessors(spec) if _may_upgrade_files(spec, [old])
+            ),
             has_database_image=repository_of(spec.task_template) in DATABASE_IMAGES,
             failure_action="rollback" if spec.mode.is_job else config.failure_action or "pause",
             max_failure_ratio=config.max_failure_ratio,
@@ -190,7 +203,7 @@ def _may_upgrade_files(spec: ServiceSpec, earlier: Sequence[ServiceSpec]) -> boo
     if not has_writable_data(mounts_of(spec)) or (starts_first and spec.labels.get(SHARE_LABEL) == "true"):
         return False
     image = _identify_image(spec)
-    return not image or any(_identify_image(old) != image for old in earlier if old.name == spec.name)
+    return not image or any(_identify_image(old) != image for old in earlier)
 
 
 def _identify_image(spec: ServiceSpec) -> str:

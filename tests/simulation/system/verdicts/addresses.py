@@ -233,6 +233,19 @@ async def what_is_broken_on_purpose_or_was_broken_before_passes(user):
 
 
 @case
+async def a_renamed_database_with_another_image_does_not_return(user):
+    world = user.world
+    await start_with(user, WEB, STORE)
+    broken = replace(WEB, setting=2, fails=UNPROBED_500)
+    await deploy(user, broken, replace(STORE, name="renamed"), status=1)
+    assert [found.service for found in world.containers() if found.role == "db"] == [STORE.full_name]
+    upgraded = replace(STORE, name="upgraded", build=2)
+    output = await deploy(user, broken, upgraded, status=1)
+    assert request(world) == 200, output
+    assert [found.service for found in world.containers() if found.role == "db"] == [upgraded.full_name], output
+
+
+@case
 async def a_rename_that_breaks_the_site_is_undone(user):
     await start_with(user, WEB)
     await deploy(user, replace(WEB, name="site", fails=visitors.WITH_500), status=1)

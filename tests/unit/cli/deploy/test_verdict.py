@@ -176,6 +176,14 @@ def test_a_service_with_data_returns_with_the_same_image_or_for_its_own_address(
     assert returning(*services, owners=["s_db"]) == {"s_db"}
 
 
+def test_a_renamed_service_with_data_returns_under_the_same_conditions():
+    before = {"db": DATA | OLD, "web": OLD, "cache": OLD}
+    renamed, upgraded = ({"pg": DATA | image, "web": NEW} for image in (OLD, NEW))
+    everything = {"s_db", "s_pg", "s_web", "s_cache"}
+    assert returning(before, upgraded) == {"s_web", "s_cache"}
+    assert returning(before, upgraded, owners=["s_pg"]) == returning(before, renamed) == everything
+
+
 def test_a_service_with_data_stays_if_any_version_to_which_it_may_return_has_another_image():
     (old,), (new,) = (specs_of({"db": DATA | image}).values() for image in (OLD, NEW))
     plan = Plan(stack=stack_of({"db": DATA | NEW})[0], current={"s_db": Deployed("db", 1, new)})
