@@ -124,6 +124,8 @@ class DataPlan(Api, kw_only=True):
     warnings: list[str] = []
     standing: list[str] = []
     """Those of them that every deployment of the file gets."""
+    losses: list[str] = []
+    """Those of them that need confirmation."""
     refusals: list[Refusal] = []
     adoptions: list[TransferBody] = []
     """Only for `shoal scale`, which sends them first: the outdated members with which services go on."""

@@ -167,7 +167,8 @@ class _Judge:
         whose = "its data" if earlier.service == service.name else f"the data of {earlier.service}"
         text = f"{whose} is in {describe_place(old)}, but it would mount {describe_place(new)}"
         if not earlier.is_certain and not self._leaves_anonymous_volume(mount, earlier):
-            plan.warn(service, text)
+            report = plan.warn if plan.is_named([new, old]) else plan.ask
+            report(service, text)
             return False
         if not earlier.alternatives:
             plan.result.lines.append(f"change the data of {service.name} at {mount.target}: {old} -> {new}")

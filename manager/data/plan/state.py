@@ -332,6 +332,11 @@ class Plan:
         if is_standing:
             self.result.standing.append(self.result.warnings[-1])
 
+    def ask(self, service: Planned, text: str) -> None:
+        """For a loss that the user may well intend, so that a refusal would often be needless."""
+        self.warn(service, text)
+        self.result.losses.append(self.result.warnings[-1])
+
     def refuse(self, service: Planned, code: RefusalCode, text: str, *remedies: str) -> None:
         """No flag allows this."""
         self.result.refusals.append(Refusal(code=code, text=". ".join([f"{service.name}: {text}", *remedies])))

@@ -104,6 +104,14 @@ def test_another_program_gets_its_own_volume() -> None:
     assert check({"cache": at("new", "/cache", image="redis")}) == ([], [])
 
 
+def test_another_program_in_the_place_of_data_needs_confirmation_unless_a_flag_names_it() -> None:
+    services, before = {"maria": at("new", image="mariadb")}, {"db": at("old")}
+    found = plan(services, OLD, before=before)
+    assert found.losses == ["s_maria: the data of s_db is in volume old, but it would mount volume new"]
+    assert plan(services, OLD, before=before, allow_empty_volumes=["new"]).losses == []
+    assert plan(services, replace(OLD, empty=True), before=before).losses == []
+
+
 def test_a_volume_that_the_user_has_prepared_is_shown_in_the_plan() -> None:
     found = plan({"db": at("new")}, OLD, NEW, before={"db": at("old")})
     assert (found.refusals, found.warnings) == ([], [])

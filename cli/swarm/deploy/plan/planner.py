@@ -20,7 +20,7 @@ from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.masking import select_private
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
-from cli.swarm.deploy.notes import Loss, digest_note, group_notes
+from cli.swarm.deploy.notes import Loss, Removal, digest_note, group_notes
 from cli.swarm.deploy.options import Options
 from cli.swarm.deploy.origin import describe_lost_commits
 from cli.swarm.deploy.plan import (
@@ -222,7 +222,9 @@ class Planner:
             data = dataplan.request_plan(self._client, stack.name, self.data_request)
         self.data_request.allow_empty_volumes = [*self.data_request.allow_empty_volumes, *data.harmless]
         dataplan.apply_placements(data, stack)
-        self.notes += [text for text in data.warnings if text not in data.standing]
+        self.notes += [
+            Removal(text) if text in data.losses else text for text in data.warnings if text not in data.standing
+        ]
         self.standing_notes += data.standing
         return data
 

@@ -4,12 +4,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from api.types.dataplan import DataPlan
 from api.types.firewall import FilteredPort, NodeFirewall
 from api.types.stacks import Origin, Result, RevisionView, SetVariable, StackHistory
 from api.types.swarm import ContainerSpec, SecretReference, ServiceSpec, TaskSpec
 from cli.swarm.common.compose import Project
+from cli.swarm.deploy import questions
 from cli.swarm.deploy.checks import checkouts, databaseports, privatevalues
 from cli.swarm.deploy.model import Stack, StackService
+from cli.swarm.deploy.options import Options
+from cli.swarm.deploy.plan.plan import Plan
+from cli.swarm.deploy.plan.planner import Planner
 from tests.unit.data.stacks import stack_of
 
 WEB = {
@@ -142,3 +147,14 @@ def test_a_port_that_loses_its_address_is_new_unless_it_was_open_to_everyone():
     assert "to everyone on b" in text
     assert not [*databaseports.find_refusals(database(host_ip="127.0.0.1"), local, pytest.fail)]
     assert not [*databaseports.find_refusals(database(), everywhere, pytest.fail)]
+
+
+def test_only_the_managers_warnings_of_a_loss_become_questions():
+    planner = Planner(None, "s", Options())
+    planner._apply_data(
+        stack_of({"db": {}}), DataPlan(warnings=["s_db: a loss", "s_db: a note"], losses=["s_db: a loss"])
+    )
+    planner.warn(planner.notes)
+    assert list(questions.list_losses(planner, Plan(stack=stack_of({"db": {}}), current={}), StackHistory(), ())) == [
+        "s_db: a loss."
+    ]
