@@ -140,9 +140,27 @@ def test_a_reader_runs_where_the_files_are() -> None:
     assert placed(web, directories=on_w1) == {"s_web": "w1"}
     assert "cannot run" in placed({"web": reading("/media", on="node.role==manager")}, directories=on_w1)[0]
     assert placed(web | {"app": mounting("/media")}) == {"s_web": "m1", "s_app": "m1"}
+    assert placed(web | {"app": mounting("/media", on="node.role==worker")}) == {"s_web": "w1", "s_app": "w1"}
     assert placed(web, directories=on_w1, silent=["w2"]) == {}
     pinned = {"web": reading("/media", on="node.id==w1")}
     assert placed(web, before=pinned, silent=["w1"]) == {"s_web": "w1"}
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_a_new_reader_stays_on_one_of_several_nodes_with_the_files(replicas) -> None:
+    web, on_workers = {"web": reading("/media", replicas=replicas)}, [copy("/media", "w1"), copy("/media", "w2")]
+    assert placed(web, directories=on_workers) in ({"s_web": "w1"}, {"s_web": "w2"})
+    assert placed({"web": reading("/media", on="node.role==worker")}, directories=on_workers) == {}
+    assert placed(web, directories=on_workers, before=web) == {}
+    assert placed({"web": reading("/media") | {"deploy": {"mode": "global"}}}, directories=on_workers) == {}
+
+
+@pytest.mark.parametrize("first", ["w1", "w2"])
+def test_a_reader_keeps_its_node_when_another_one_gets_the_files(first) -> None:
+    web = {"web": reading("/media", replicas=3)}
+    located = {"web": reading("/media", replicas=3, labels={LOCATION_LABEL: "/media"})}
+    facts = {"before": located, "locations": {"/media": Location(name="/media", node_id=first, shared=True)}}
+    assert placed(web, directories=[copy("/media", "w1"), copy("/media", "w2")], **facts) == {"s_web": first}
 
 
 def test_a_bind_mount_does_not_change_to_an_empty_path() -> None:

@@ -38,11 +38,12 @@ class Choices:
             for mount in mounts_in(spec):
                 self._users.setdefault(mount.source, set()).add(spec.name)
 
+    def is_shared(self, service: Planned, source: str) -> bool:
+        """Whether another service of the file mounts it too."""
+        return bool(self._users.get(source, set()) - {service.name})
+
     def shared_volume(self, service: Planned) -> str:
-        """One that another service of the file mounts too."""
-        return min(
-            (name for name in local_volumes_of(service) if self._users.get(name, set()) - {service.name}), default=""
-        )
+        return min((name for name in local_volumes_of(service) if self.is_shared(service, name)), default="")
 
     def home_nodes_of(self, service: Planned) -> set[str]:
         """The nodes that its tasks cannot leave."""

@@ -297,6 +297,8 @@ def _first_node(choices: Choices, group: Sequence[Planned], *, together: bool) -
         return ""  # the scheduler keeps services together that move a shared volume
     used = {node for path in host_directories_of(first) for node in copies.recorded_nodes(choices.plan, path)}
     nodes = used & eligible or {choices.default_node()} & eligible
+    if not nodes and any(choices.is_shared(first, path) for path in host_directories_of(first)):
+        nodes = {choices.best_node(eligible)}  # its readers cannot follow the scheduler's choice
     has_one_copy = first.replicas <= 1 or shares_one_copy(first.spec, first.record)
     return min(nodes) if len(nodes) == 1 and has_one_copy and choices.is_active(min(nodes)) else ""
 

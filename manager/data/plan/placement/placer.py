@@ -9,7 +9,7 @@ Unless the plan has a refusal, or the user has named the data:
 5. An unchanged file gets the same labels, constraints and locations again, so that no task restarts.
 
 The steps run in the order of `assign_nodes`. The first location that a service gets stays, with two exceptions:
-constraints that exclude its node, and a directory that the service reads, which only one node has.
+constraints that exclude its node, and a directory that the service reads, which only some nodes have.
 """
 
 from msgspec.structs import replace

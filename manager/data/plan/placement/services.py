@@ -36,13 +36,16 @@ def assign_reader(choices: Choices, service: Planned, path: str) -> None:
         return
     where = f"the directory {path} is on {plan.node_names(nodes)}"
     has_read_it = service.before is not None and any(mount.source == path for mount in mounts_in(service.before.spec))
-    if len(nodes & eligible) == 1 and not service.spec.mode.on_each_node:
-        if choices.present_location(service) is None:
-            plan.result.lines.append(
-                f"run {service.name} on {plan.node_names(nodes & eligible)}, for {describe_place(path)}"
-            )
-        choices.locations[service.name] = Location(name=path, node_id=min(nodes & eligible), shared=True)
-    elif nodes & eligible or (has_read_it and not is_own_data):
+    holders, present = nodes & eligible, choices.present_location(service)
+    if present is not None and present.name == path and present.node_id in holders:
+        holders = {present.node_id}
+    # An unchanged file must not move replicas that have spread already.
+    if holders and (len(holders) == 1 or not has_read_it) and not service.spec.mode.on_each_node:
+        node = choices.best_node(holders)
+        if present is None:
+            plan.result.lines.append(f"run {service.name} on {plan.node_names([node])}, for {describe_place(path)}")
+        choices.locations[service.name] = Location(name=path, node_id=node, shared=True)
+    elif holders or (has_read_it and not is_own_data):
         plan.warn(service, f"{where}, and is empty on other nodes", is_standing=True)
     else:
         plan.refuse_unless_allowed([service], f"{where}, where the service cannot run", REACH, places=[path])
