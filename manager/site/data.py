@@ -1,5 +1,6 @@
 """The volumes and directories that the old swarm's services had, and the snapshots that bring them back. Pure."""
 
+import posixpath
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
@@ -15,7 +16,7 @@ from api.types.volumeidentity import origin_of_directory
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from base.hostsocket import DOCKER
-from manager.data import origins
+from manager.data import origins, records
 from manager.data.locations import location_of
 from manager.labels.backuppolicy import bind_sources
 from manager.labels.volumelabels import volume_names
@@ -158,7 +159,8 @@ def _named_sources(
     """Return the site's snapshots with this name: the latest swarm's first, and of those the newest."""
     candidates = []
     for member in members:
-        names = {f"{name.service}.{name.slot}" for name in _with_earlier_names(old, member)}
+        earlier = _with_earlier_names(old, member) | _find_removed_users(old, place, member)
+        names = {f"{name.service}.{name.slot}" for name in earlier}
         for snapshot in snapshots.get(member.service, ()):
             if snapshot.name in names and snapshot.owner in owners and place.name in snapshot.volumes:
                 candidates.append(Source(member, snapshot))
@@ -175,6 +177,21 @@ def _with_earlier_names(old: View, member: Member) -> set[Member]:
     sets = [volume_set for volume_set in old.all(VolumeSet) if member in volume_set.members]
     others = [other for volume_set in sets for other in volume_set.members if other.slot == member.slot]
     return {member} | {other for other in others if old.service_named(other.service) is None}
+
+
+def _find_removed_users(old: View, place: NodePlace, member: Member) -> set[Member]:
+    """A directory is in no set, so the records of the stack's removed services show who else has backed it up."""
+    service = old.service_named(member.service)
+    assert service is not None
+    path = bind_sources(service, member.slot, contents.proven_spec(old, service).task_template).get(place.name)
+    if path is None:
+        return set()
+    return {
+        Member(service=name, slot=1)
+        for name, row in records.removed_records(old, records.stack_of(service.spec)).items()
+        if row.removed is not None and row.node_id == place.node_id
+        if any(mount.place == posixpath.normpath(path) for mount in row.removed.mounts)
+    }
 
 
 def current_set(new: View, place: NodePlace, members: Sequence[Member]) -> VolumeSet | None:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
 from api.rules.volumes.volumenames import bind_name
-from api.types.datarecords import DataRecord
+from api.types.datarecords import DataRecord, RecordedMount
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.levels import LEVEL, OLDEST_LEVEL
@@ -15,6 +15,7 @@ from api.types.objects import Meta, NodeDescription, NodeState, NodeStatus, Task
 from api.types.site import DATA_HINT, SiteRestore
 from api.types.stacks import StackLock
 from api.types.swarm import Driver, GlobalService, Mount, ServiceMode, VolumeOptions
+from api.types.volumelocations import DataLocation
 from api.types.volumeorders import VolumeReport
 from api.types.volumepeers import QueryResult, Snapshot, VolumeInfo
 from api.types.volumeviews import BackupBody
@@ -393,6 +394,17 @@ def test_a_shared_directory_comes_from_its_newest_snapshot(newest):
     listed = {name: [replace(made, id=name, name=f"{name}.1", time=1 + (name == newest))] for name in "ab"}
     (piece,) = coverage.assess_data(view_of(*(deployed(name, mounts=[UPLOADS]) for name in "ab")), listed, ["o"])
     assert piece.source.snapshot.id == newest
+
+
+@pytest.mark.parametrize(
+    ("home", "path", "is_restored"), [("a", UPLOADS.source, True), ("b", UPLOADS.source, False), ("a", "/srv", False)]
+)
+def test_a_directory_comes_from_the_snapshot_of_a_removed_service_that_had_it(home, path, is_restored):
+    record = DataRecord(mounts=[RecordedMount(target=UPLOADS.target, place=path)])
+    removed = DataLocation(id="r", stack="shop", name="web", node_id=home, removed=record)
+    made = Snapshot(id="s", name="web.1", time=1, volumes=[bind_name(UPLOADS.target)], owner="o")
+    (piece,) = coverage.assess_data(view_of(deployed("site", mounts=[UPLOADS]), removed), {"site": [made]}, ["o"])
+    assert (piece.source is not None) == is_restored
 
 
 def test_a_dropped_labels_repository_counts_until_the_site_has_a_snapshot():
