@@ -164,7 +164,7 @@ def find_broken_addresses(decision: Decision) -> Fail | None:
     ]
     migrating, spared = decision.list_migrating(), []
     for name in sorted(decision.state.restorable & decision.facts.keys()):
-        has_earlier_data = decision.facts[name].has_data and not decision.facts[name].is_new
+        has_earlier_data = decision.facts[name].has_data and decision.facts[name].has_earlier_version
         if has_earlier_data and (
             name in migrating or may_be_starting(decision, name, overdue) or decision.is_changing_data(name)
         ):

@@ -51,13 +51,19 @@ class Decision:
         if state.stage is not Stage.RECHECK:
             has_timed_out = is_late or (state.stage is Stage.ADDRESSES and self.now > state.addresses_deadline)
             state.recheck_deadline = self.now + (0 if has_timed_out else self.terms.timeout_s)
+        left = [
+            Reason(Code.LEFT_RUNNING, {"service": name})
+            for name in sorted(spared)
+            if self.facts[name].has_earlier_version
+        ]
+        # The predecessor of a renamed database would be a second writer.
+        spared = {*spared, *(old for name in spared for old in self.facts[name].upgraded_predecessors)}
         state.stage, state.returning = Stage.RESTORATION, frozenset(returning).difference(spared)
         # An unchanged service is finished also if it does not run.
         running = (
             name for name, seen in self.seen.services.items() if seen.is_awaited or seen.progress.phase is Phase.DONE
         )
         passed = {name for name in running if state.services[name].phase is Phase.DONE and not self.has_crashed(name)}
-        left = [Reason(Code.LEFT_RUNNING, {"service": name}) for name in sorted(spared) if not self.facts[name].is_new]
         restoration = Restoration(
             returning=sorted(state.returning),
             left_starting=sorted(spared),

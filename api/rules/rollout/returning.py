@@ -30,5 +30,4 @@ def why_staying(service: Service, *, is_owner: bool = False) -> Code | None:
     """Returns None if an updated service returns to its earlier version."""
     if service.failure_action != "rollback":
         return Code.CONTINUES if service.failure_action == "continue" else Code.PAUSES
-    may_have_upgraded = service.may_upgrade_files or service.upgraded_predecessors
-    return Code.UPGRADED_FILES if may_have_upgraded and not is_owner else None
+    return Code.UPGRADED_FILES if service.may_upgrade_files and not is_owner else None

@@ -35,7 +35,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     may_upgrade_files: bool = False
     """It has data and another image. The old version of a database may damage what the new one has written."""
     upgraded_predecessors: frozenset[str] = frozenset()
-    """As `may_upgrade_files`, after a rename: the removed services on whose data it runs with another image."""
+    """Of a renamed database: the removed services on whose data it runs with another image."""
     has_database_image: bool = False
     failure_action: str = "rollback"
     max_failure_ratio: float = 0.0

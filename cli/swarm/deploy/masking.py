@@ -6,7 +6,6 @@ from typing import Final
 from urllib.parse import quote
 
 from api.rules.wording.logins import HIDDEN, without_logins
-from api.types.swarm_views import TaskView
 
 LENGTH_MIN: Final = 6
 """A shorter value, such as `1` or `false`, also occurs in ordinary text, which would become unreadable."""
@@ -27,12 +26,6 @@ def select_private(values: Iterable[tuple[str, str | bytes | None]]) -> set[str]
         if not is_archive and (not name or _SECRET_NAME.search(name) or not _is_plain(text)):
             found.update(line.strip() for line in text.splitlines())
     return {line for line in found if len(line) >= LENGTH_MIN}
-
-
-def with_variables_of(task: TaskView, private_values: Iterable[str]) -> set[str]:
-    """Adds the task's own variables. A rollback, a promotion and the leader know them only from its spec."""
-    entries = (entry.partition("=") for entry in task.spec["ContainerSpec"].get("Env") or ())
-    return select_private((name, value) for name, _, value in entries).union(private_values)
 
 
 def _is_plain(value: str) -> bool:

@@ -233,7 +233,7 @@ class Recovery:
         because its earlier spec could remove a protection. Returns a report on each one that keeps the new version."""
         self._lock.confirm()
         current = services_of(self._client, self._name)
-        exempt = set(untouched)
+        exempt = {*untouched, *self._failed.removed.intersection(failure.restoration.left_starting)}
         scaled = set()
         report: dict[str, list[Line]] = {}
         for name, service in current.items():

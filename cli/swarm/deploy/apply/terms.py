@@ -149,14 +149,13 @@ class Scope:
         return spec.name in self._plan.replaced | self._inherited | self._unproven or has_other_routes
 
     def _list_predecessors(self, spec: ServiceSpec) -> list[ServiceSpec]:
-        """Returns the removed services on whose data this one begins to write."""
-        removed = [old for old in self._earlier if old.name in self._removed]
-        if not removed or is_periodic_or_job(spec):
+        """Returns the removed databases whose data this one continues. Other programs share their volumes, and hand
+        their routes to other services than their data, so they all have to return together."""
+        if not _is_database(spec) or is_periodic_or_job(spec):
             return []
-        gained = set(written_sources_by_path(spec).values()).difference(
-            *(written_sources_by_path(old).values() for old in self._earlier if old.name == spec.name)
-        )
-        return [old for old in removed if not gained.isdisjoint(written_sources_by_path(old).values())]
+        sources = set(written_sources_by_path(spec).values())
+        removed = (old for old in self._earlier if old.name in self._removed and _is_database(old))
+        return [old for old in removed if not sources.isdisjoint(written_sources_by_path(old).values())]
 
     def _describe(self, spec: ServiceSpec, dependencies: frozenset[str]) -> Service:
         plan, name, config = self._plan, spec.name, spec.update_config or UpdateConfig()
@@ -168,6 +167,7 @@ class Scope:
         # `shoal env set`, a program may exit until the user has given the database its new password.
         counts_crashes = is_update and plan.stack.is_from_file and config.failure_action != "continue"
         is_created_earlier = name in self._inherited and all(old.name != name for old in self._earlier)
+        upgraded = [old for old in self._list_predecessors(spec) if _may_upgrade_files(spec, [old])]
         return Service(
             is_new=name not in plan.current or is_created_earlier,
             is_changed=name in plan.changed or name in self._inherited,
@@ -178,11 +178,11 @@ class Scope:
             is_scheduled=SCHEDULE in spec.labels,
             has_route=bool(httplabels.routes(spec.labels)),
             has_data=has_writable_data(mounts_of(spec)),
-            may_upgrade_files=_may_upgrade_files(spec, [old for old in self._earlier if old.name == name]),
-            upgraded_predecessors=frozenset(
-                old.name for old in self._list_predecessors(spec) if _may_upgrade_files(spec, [old])
+            may_upgrade_files=_may_upgrade_files(
+                spec, [*upgraded, *(old for old in self._earlier if old.name == name)]
             ),
-            has_database_image=repository_of(spec.task_template) in DATABASE_IMAGES,
+            upgraded_predecessors=frozenset(old.name for old in upgraded),
+            has_database_image=_is_database(spec),
             failure_action="rollback" if spec.mode.is_job else config.failure_action or "pause",
             max_failure_ratio=config.max_failure_ratio,
             replicas=replicas_of(spec, plan.current.get(name)),
@@ -194,6 +194,10 @@ class Scope:
             may_be_worker=not (has_check or has_port or config.monitor or httplabels.routes(spec.labels)),
             dependencies=dependencies,
         )
+
+
+def _is_database(spec: ServiceSpec) -> bool:
+    return repository_of(spec.task_template) in DATABASE_IMAGES
 
 
 def _may_upgrade_files(spec: ServiceSpec, earlier: Sequence[ServiceSpec]) -> bool:

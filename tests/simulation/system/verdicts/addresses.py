@@ -232,17 +232,45 @@ async def what_is_broken_on_purpose_or_was_broken_before_passes(user):
     assert "live but broken" in output, output
 
 
+class Postgres(Service):
+    def compose_entry(self, *arguments):
+        return super().compose_entry(*arguments) | {"image": "postgres"}
+
+
 @case
 async def a_renamed_database_with_another_image_does_not_return(user):
-    world = user.world
-    await start_with(user, WEB, STORE)
+    world, store = user.world, Postgres(**vars(STORE))
+    await start_with(user, WEB, store)
     broken = replace(WEB, setting=2, fails=UNPROBED_500)
-    await deploy(user, broken, replace(STORE, name="renamed"), status=1)
-    assert [found.service for found in world.containers() if found.role == "db"] == [STORE.full_name]
-    upgraded = replace(STORE, name="upgraded", build=2)
+    await deploy(user, broken, replace(store, name="renamed"), status=1)
+    assert [found.service for found in world.containers() if found.role == "db"] == [store.full_name]
+    upgraded = replace(store, name="upgraded", build=2)
     output = await deploy(user, broken, upgraded, status=1)
     assert request(world) == 200, output
     assert [found.service for found in world.containers() if found.role == "db"] == [upgraded.full_name], output
+
+
+@case
+async def atomic_starts_no_old_database_beside_a_renamed_one_that_upgrades_its_files(user):
+    store = replace(
+        Postgres(**vars(STORE)), port=5432, port_address="0.0.0.0", starts=behaviors.QUICKLY, has_check=False, node="w1"
+    )
+    await start_with(user, WEB, store)
+    upgraded = replace(store, name="upgraded", build=2, starts=behaviors.LISTENS_AND_MIGRATES)
+    broken = replace(WEB, setting=2, fails=UNPROBED_500)
+    output = await deploy(user, broken, upgraded, options=["--atomic", "--timeout=70"], status=1)
+    assert "shop_upgraded: is left running" in output, output
+    assert request(user.world) == 200, output
+    assert [found.service for found in user.world.containers() if found.role == "db"] == [upgraded.full_name], output
+
+
+@case
+async def renamed_services_that_share_uploads_return_together(user):
+    web, worker = replace(WEB, volume="uploads"), replace(WORKER, volume="uploads")
+    await start_with(user, web, worker)
+    broken = replace(web, name="site", build=2, fails=UNPROBED_500)
+    output = await deploy(user, broken, replace(worker, name="jobs", build=2), status=1)
+    assert request(user.world) == 200, output
 
 
 @case

@@ -176,12 +176,17 @@ def test_a_service_with_data_returns_with_the_same_image_or_for_its_own_address(
     assert returning(*services, owners=["s_db"]) == {"s_db"}
 
 
-def test_a_renamed_service_with_data_returns_under_the_same_conditions():
-    before = {"db": DATA | OLD, "web": OLD, "cache": OLD}
-    renamed, upgraded = ({"pg": DATA | image, "web": NEW} for image in (OLD, NEW))
+def test_a_renamed_database_stays_with_another_image():
+    old, new = ({"image": f"postgres@sha256:{digit * 64}"} for digit in "12")
+    before = {"db": DATA | old, "web": OLD, "cache": OLD}
+    renamed, upgraded = ({"pg": DATA | image, "web": NEW} for image in (old, new))
     everything = {"s_db", "s_pg", "s_web", "s_cache"}
     assert returning(before, upgraded) == {"s_web", "s_cache"}
     assert returning(before, upgraded, owners=["s_pg"]) == returning(before, renamed) == everything
+
+
+def test_an_app_that_was_split_returns_as_a_whole():
+    assert returning({"app": DATA | OLD}, {"web": DATA | NEW, "jobs": DATA | NEW}) == {"s_app", "s_web", "s_jobs"}
 
 
 def test_a_service_with_data_stays_if_any_version_to_which_it_may_return_has_another_image():
