@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.labelstate import SlotStatus
+from api.types.objects import Node
 from api.types.volumelocations import LOCATION_LABEL, Location
 from api.types.volumeviews import SwarmVolume
 from cli.swarm.deploy.model import Stack
@@ -146,13 +147,29 @@ def test_a_reader_runs_where_the_files_are() -> None:
     assert placed(web, before=pinned, silent=["w1"]) == {"s_web": "w1"}
 
 
-@pytest.mark.parametrize("replicas", [1, 3])
-def test_a_new_reader_stays_on_one_of_several_nodes_with_the_files(replicas) -> None:
-    web, on_workers = {"web": reading("/media", replicas=replicas)}, [copy("/media", "w1"), copy("/media", "w2")]
-    assert placed(web, directories=on_workers) in ({"s_web": "w1"}, {"s_web": "w2"})
-    assert placed({"web": reading("/media", on="node.role==worker")}, directories=on_workers) == {}
-    assert placed(web, directories=on_workers, before=web) == {}
-    assert placed({"web": reading("/media") | {"deploy": {"mode": "global"}}}, directories=on_workers) == {}
+ON_WORKERS = [copy("/media", "w1"), copy("/media", "w2")]
+
+
+def test_a_single_reader_gets_one_of_several_nodes_with_the_files() -> None:
+    web = reading("/media")
+    assert placed({"web": web}, directories=ON_WORKERS) == {"s_web": "w1"}
+    web["volumes"] += reading("/pages")["volumes"]
+    assert placed({"web": web}, directories=[*ON_WORKERS, copy("/pages", "w2")]) == {"s_web": "w2"}
+
+
+def test_new_replicas_may_not_read_a_directory_that_one_of_their_nodes_lacks() -> None:
+    web = {"web": reading("/media", replicas=2)}
+    (refusal,) = placed(web, directories=ON_WORKERS)
+    assert "the directory /media is on w1 and w2, but its replicas can also run on m1" in refusal
+    for harmless in ({"before": web}, {"allow_empty_volumes": ["/media"]}, {"is_restore": True}):
+        assert placed(web, directories=ON_WORKERS, **harmless) == {}
+    assert placed({"web": reading("/media", replicas=2, on="node.role==worker")}, directories=ON_WORKERS) == {}
+    assert placed({"web": reading("/media") | {"deploy": {"mode": "global"}}}, directories=ON_WORKERS) == {}
+    swarm = swarm_with()
+    manager = swarm.view.get(Node, "m1")
+    swarm.put(replace(manager, spec=replace(manager.spec, availability="drain")))
+    found = swarm.admit(stack_of(web), *ON_WORKERS).plan
+    assert (found.refusals, found.locations) == ([], [])
 
 
 @pytest.mark.parametrize("first", ["w1", "w2"])
@@ -160,7 +177,7 @@ def test_a_reader_keeps_its_node_when_another_one_gets_the_files(first) -> None:
     web = {"web": reading("/media", replicas=3)}
     located = {"web": reading("/media", replicas=3, labels={LOCATION_LABEL: "/media"})}
     facts = {"before": located, "locations": {"/media": Location(name="/media", node_id=first, shared=True)}}
-    assert placed(web, directories=[copy("/media", "w1"), copy("/media", "w2")], **facts) == {"s_web": first}
+    assert placed(web, directories=ON_WORKERS, **facts) == {"s_web": first}
 
 
 def test_a_bind_mount_does_not_change_to_an_empty_path() -> None:

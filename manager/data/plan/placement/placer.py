@@ -25,7 +25,7 @@ from api.types.volumelocations import (
     location_name,
 )
 from manager.data.plan import replicas
-from manager.data.plan.copies import host_directories_of
+from manager.data.plan.copies import host_directories_of, nodes_with_files
 from manager.data.plan.placement import constraints, globalmode, groups, services
 from manager.data.plan.placement.choices import Choices
 from manager.data.plan.state import Plan, Planned
@@ -46,7 +46,9 @@ def assign_nodes(plan: Plan, this_node: str) -> dict[str, set[str]]:
         for service in group:
             constraints.check(choices, service)
     for service in plan.services:
-        for path in host_directories_of(service, read_only=True):
+        # The path that the fewest nodes have leaves the least choice.
+        paths = host_directories_of(service, read_only=True)
+        for path in sorted(paths, key=lambda path: len(nodes_with_files(plan, path))):
             services.assign_reader(choices, service, path)
         globalmode.check(plan, service)
         services.locate_replicas(choices, service)

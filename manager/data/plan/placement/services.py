@@ -39,12 +39,19 @@ def assign_reader(choices: Choices, service: Planned, path: str) -> None:
     holders, present = nodes & eligible, choices.present_location(service)
     if present is not None and present.name == path and present.node_id in holders:
         holders = {present.node_id}
-    # An unchanged file must not move replicas that have spread already.
-    if holders and (len(holders) == 1 or not has_read_it) and not service.spec.mode.on_each_node:
+    is_new_mount = not has_read_it and not plan.request.is_rollback
+    # A single replica with a bind mount gets a node in any case (`locate_bind_mounts`).
+    has_one_node = len(holders) == 1 or (is_new_mount and service.replicas == 1)
+    lacking = set(filter(choices.is_active, eligible - nodes))
+    if holders and has_one_node and not service.spec.mode.on_each_node:
         node = choices.best_node(holders)
         if present is None:
             plan.result.lines.append(f"run {service.name} on {plan.node_names([node])}, for {describe_place(path)}")
         choices.locations[service.name] = Location(name=path, node_id=node, shared=True)
+    elif holders and lacking and is_new_mount and not service.spec.mode.on_each_node:
+        text = f"{where}, but its replicas can also run on {plan.node_names(lacking)}"
+        remedy = "Copy the directory there, or exclude those nodes in deploy.placement.constraints"
+        plan.refuse_unless_allowed([service], text, remedy, places=[path])
     elif holders or (has_read_it and not is_own_data):
         plan.warn(service, f"{where}, and is empty on other nodes", is_standing=True)
     else:
