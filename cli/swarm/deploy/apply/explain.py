@@ -1,7 +1,7 @@
 """Adds to the reasons of a failure what the tasks show: an error, the last health check, and the end of the output."""
 
 import contextlib
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -24,7 +24,8 @@ from cli.swarm.deploy.apply.driver import Driver
 from cli.swarm.deploy.apply.failure import indent, list_lines
 from cli.swarm.deploy.apply.joboutput import read_output
 from cli.swarm.deploy.apply.rollout import Rollout
-from cli.swarm.deploy.masking import mask, with_variables_of
+from cli.swarm.deploy.masking import mask
+from cli.swarm.deploy.plan.plan import Plan
 from cli.swarm.deploy.progress import describe_task_reason
 from cli.swarm.deploy.swarm import to_deployed
 
@@ -41,7 +42,6 @@ _OF_ADDRESSES: Final = (Code.ADDRESS_BROKEN, Code.RENAMED_BROKEN, Code.GIVES_ERR
 def explain(client: Client, driver: Driver, reasons: Sequence[Reason], *, has_flags: bool = True) -> list[Line]:
     """`has_flags`: the command takes those of a deployment."""
     rollout, facts = driver.rollout, driver.state.terms.services
-    private_values = rollout.plan.private_values
     lines: list[Line] = []
     last: list[Line] = []
     for reason in reasons:
@@ -54,11 +54,11 @@ def explain(client: Client, driver: Driver, reasons: Sequence[Reason], *, has_fl
         if reason.code in (Code.SERVICE_FAILED, Code.NO_NODE):
             lines += indent(_explain_update(client, rollout, reason.arguments["service"]))
         if reason.task is not None:
-            lines += indent(_explain_task(client, reason.task, private_values))
+            lines += indent(_explain_task(client, reason.task, rollout.plan))
     if owners := {reason.arguments["service"] for reason in reasons if reason.code in _OF_ADDRESSES}:
         # Behind nginx, the cause is in the log of a changed service without an address. A worker's explains nothing.
         called = {name for name, seen in rollout.seen.items() if seen.has_listened or facts[name].is_new}
-        lines += _describe_output(client, owners | {name for name in called if facts[name].is_suspect}, private_values)
+        lines += _describe_output(client, owners | {name for name in called if facts[name].is_suspect}, rollout.plan)
         if has_flags:
             lines.append(Line(f"If that is intended, pass {ALLOW_BROKEN}"))
         if any(address.has_server_error for address in driver.state.broken):
@@ -105,7 +105,7 @@ def _explain_update(client: Client, rollout: Rollout, name: str) -> Iterator[Lin
         yield Line(BESIDE_OLD_TASK)
 
 
-def _explain_task(client: Client, task: TaskView, private_values: Collection[str]) -> Iterator[Line]:
+def _explain_task(client: Client, task: TaskView, plan: Plan) -> Iterator[Line]:
     """The task's node may be unreachable: then the reason has to do."""
     node = ""
     if task.node_id:
@@ -125,12 +125,12 @@ def _explain_task(client: Client, task: TaskView, private_values: Collection[str
             yield Line("it exceeded its memory limit")
         if state.health:
             for check in state.health.log[-1:]:
-                output = mask(check.output.strip(), with_variables_of(task, private_values))
+                output = mask(check.output.strip(), plan.list_hidden(task))
                 yield Line(f"last health check: exit {check.exit_code}: ", output)
-    yield from _read_log(client, task, private_values)
+    yield from _read_log(client, task, plan)
 
 
-def _describe_output(client: Client, services: Iterable[str], private_values: Collection[str]) -> list[Line]:
+def _describe_output(client: Client, services: Iterable[str], plan: Plan) -> list[Line]:
     """Returns the last output of one task of each service, under a heading."""
     lines = []
     for name in sorted(services):
@@ -139,16 +139,16 @@ def _describe_output(client: Client, services: Iterable[str], private_values: Co
             # An old task may still be stopping.
             running = [task for task in tasks if task.status.state == task.desired_state == "running"]
             shown = running or [task for task in tasks if task.status.state == "failed"]
-            if shown and (log := _read_log(client, shown[-1], private_values)):
+            if shown and (log := _read_log(client, shown[-1], plan)):
                 lines += [Line(f"{name}: its last output"), *indent(log)]
     return lines
 
 
-def _read_log(client: Client, task: TaskView, private_values: Collection[str]) -> list[Line]:
+def _read_log(client: Client, task: TaskView, plan: Plan) -> list[Line]:
     """Returns the end of the task's output, or nothing if its node is unreachable."""
     try:
         text = read_output(client, task, LOG_LINES)
     except ShoalError, ValueError:
         return []
-    hidden = with_variables_of(task, private_values)
+    hidden = plan.list_hidden(task)
     return [Line(LOG_PREFIX, mask(line, hidden), is_log=True) for line in text.splitlines()]

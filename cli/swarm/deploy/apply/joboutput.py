@@ -15,7 +15,8 @@ from cli import output
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply.rollout import Rollout
 from cli.swarm.deploy.apply.submit import Watch
-from cli.swarm.deploy.masking import mask, with_variables_of
+from cli.swarm.deploy.masking import mask
+from cli.swarm.deploy.plan.plan import Plan
 
 LINES_MAX: Final = 100
 """Of each job, with all its attempts."""
@@ -58,11 +59,11 @@ class JobOutput:
                 self._ended.add(name)
             if is_due or has_ended:
                 with contextlib.suppress(ShoalError, ValueError), self._client.timeout(READ_S):
-                    new = self._read_job(name, watch, rollout.plan.private_values, has_ended=has_ended)
+                    new = self._read_job(name, watch, rollout.plan, has_ended=has_ended)
                     lines.extend((name, line) for line in new)
         return lines
 
-    def _read_job(self, name: str, watch: Watch, private_values: Collection[str], *, has_ended: bool) -> Iterator[str]:
+    def _read_job(self, name: str, watch: Watch, plan: Plan, *, has_ended: bool) -> Iterator[str]:
         counts = self._counts.setdefault(name, {})
         for task in tasks_of(self._client, watch.id):
             if task.id in watch.change.old_tasks or not task.status.container_status:
@@ -73,7 +74,7 @@ class JobOutput:
             new = lines[counts.get(task.id, 0) :]
             room = LINES_MAX - sum(counts.values()) if len(lines) < READ_MAX else 0
             counts[task.id] = counts.get(task.id, 0) + len(new[:room])
-            hidden = with_variables_of(task, private_values)
+            hidden = plan.list_hidden(task)
             yield from (_format_line(line, hidden) for line in new[:room])
             if len(new) > room:
                 self._ended.add(name)

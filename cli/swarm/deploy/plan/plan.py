@@ -11,7 +11,9 @@ from api.rules.specs import templates
 from api.types.labels import PORT_CHECK, SCHEDULE
 from api.types.network import NetworkCreate
 from api.types.swarm import ServiceSpec
+from api.types.swarm_views import TaskView
 from api.types.volumelocations import Location
+from cli.swarm.deploy.masking import select_private
 from cli.swarm.deploy.model import File, Stack, StackService
 from cli.swarm.deploy.plan.moves import Move, with_priorities, without_ports
 from cli.swarm.deploy.swarm import Deployed
@@ -46,6 +48,15 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """As it is printed."""
     private_values: frozenset[str] = frozenset()
     """Those to hide in the output of tasks."""
+    has_read_file: bool = False
+    """Only a Compose file shows which variables are private."""
+
+    def list_hidden(self, task: TaskView) -> frozenset[str]:
+        """Without the file, as in a rollback, a promotion or the leader's check, any variable may be private."""
+        if self.has_read_file:
+            return self.private_values
+        entries = (entry.partition("=") for entry in task.spec["ContainerSpec"].get("Env") or ())
+        return self.private_values | select_private((name, value) for name, _, value in entries)
 
     @property
     def removed_names(self) -> list[str]:

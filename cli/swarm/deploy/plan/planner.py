@@ -153,7 +153,7 @@ class Planner:
         taken_over = {name: set(data.gained.get(name, ())) for name in names}
         givers = {name: dataplan.find_givers(data, stack, name) for name in names}
         self.private_values |= select_private(("", file.spec.data) for file in stack.files if file.kind == "secret")
-        changes = replace(changes, private_values=frozenset(self.private_values))
+        changes = replace(changes, private_values=frozenset(self.private_values), has_read_file=stack.is_from_file)
         return replace(changes, lines=lines, taken_over=taken_over, givers=givers, locations=data.locations)
 
     def _list_removed_safeguards(self, present: Mapping[str, ServiceSpec], changes: Plan) -> list[str]:

@@ -11,6 +11,7 @@ from api.types.swarm import ReplicatedJob, ServiceMode, ServiceSpec
 from cli.swarm.deploy.apply import joboutput
 from cli.swarm.deploy.apply.joboutput import LINES_MAX, WIDTH_MAX, JobOutput
 from cli.swarm.deploy.masking import select_private
+from cli.swarm.deploy.plan.plan import Plan
 
 PRIVATE = select_private(
     [
@@ -48,7 +49,7 @@ class Swarm:
         spec = {"ContainerSpec": {"TTY": True, "Env": ["SESSION=k8Qz=31x", "DEBUG", "MODE=production"]}}
         return [SimpleNamespace(id=name, status=status, spec=spec) for name in ("old", "new")]
 
-    def write(self, text, phase=Phase.WORKING, *, sent=True):
+    def write(self, text, phase=Phase.WORKING, *, sent=True, has_read_file=True):
         self.log += text
         self.now += 5
         spec = ServiceSpec(mode=ServiceMode(replicated_job=ReplicatedJob()))
@@ -56,7 +57,7 @@ class Swarm:
             id="j", sent=sent, is_awaited=True, planned=spec, change=SimpleNamespace(old_tasks=["old"])
         )
         seen = SimpleNamespace(progress=SimpleNamespace(phase=phase))
-        plan = SimpleNamespace(private_values=PRIVATE)
+        plan = Plan(stack=None, current={}, private_values=frozenset(PRIVATE), has_read_file=has_read_file)
         rollout = SimpleNamespace(seen={"migrate": seen}, watches={"migrate": watch}, plan=plan)
         return [line for _, line in self.output.read(rollout, self.now, is_last=False)]
 
@@ -84,8 +85,10 @@ def test_long_output_ends_with_the_command_for_the_rest(swarm):
     assert swarm.write("more\n", Phase.DONE) == []
 
 
-def test_variables_that_only_the_tasks_spec_has_are_hidden(swarm):
-    assert swarm.write("bad session k8Qz=31x in production\n") == ["| bad session <hidden> in production"]
+def test_without_the_file_any_variable_of_the_task_may_be_private(swarm):
+    line = "bad session k8Qz=31x in production"
+    assert swarm.write(f"{line}\n", has_read_file=False) == ["| bad session <hidden> in production"]
+    assert swarm.write(f"{line}\n") == [f"| {line}"]
 
 
 def test_a_job_that_does_not_run_again_prints_nothing(swarm):
