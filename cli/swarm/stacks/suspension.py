@@ -62,10 +62,12 @@ def stop(words: Sequence[str]) -> str:
     )
     consent.add_flags(parser)
     args = _parse(parser, words)
-    with (
-        connect(args, changes=not args.dry_run) as client,
-        _select(client, args, dry_run=args.dry_run) as selection,
-    ):
+    with connect(args, changes=not args.dry_run) as client:
+        return _stop_and_back_up(client, args)
+
+
+def _stop_and_back_up(client: Client, args: argparse.Namespace) -> str:
+    with _select(client, args, dry_run=args.dry_run) as selection:
         names = " ".join(selection.names)
         running = sorted(name for name, service in selection.chosen.items() if not service.stopped_at)
         if (confirmed := os.environ.get(confirmedplan.VARIABLE)) is not None:

@@ -135,8 +135,10 @@ class Transport:
 
     def __init__(self, world, target):
         self._network, self._target = world.network, target
+        self._is_closed = False
 
     def connect(self):
+        assert not self._is_closed, "over SSH, a closed client cannot connect again"
         command = _COMMAND.get()
         command.round_trips += 1
         address = self._target.url.hostname if self._target.context else command.host.address
@@ -149,7 +151,7 @@ class Transport:
         return {}
 
     def close(self):
-        pass
+        self._is_closed = True
 
 
 class _Socket:
