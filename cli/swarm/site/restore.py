@@ -9,7 +9,7 @@ from api.client.client import Client
 from api.errors import Conflict, InvalidArgument
 from api.types.servicestatus import ServiceReport
 from api.types.site import DECLARED_DISPOSABLE, NO_BACKUP, PRESENT, RESTORE, DataPlan, SiteRestoreBody, SiteRestoreView
-from api.types.swarm_views import TaskView
+from api.types.swarm_views import ServiceView, TaskView
 from cli import output
 from cli.consent import DRY_RUN, conclude, confirm
 from cli.progress import show_elapsed_time
@@ -78,7 +78,11 @@ def restore(client: Client, args: argparse.Namespace) -> str:
     if failures:
         lines = [f"{name}: {reason}" for name, reason in sorted(failures.items())]
         raise Conflict("\n  ".join(["these services do not run. Remove the causes, and repeat the command:", *lines]))
-    return f"the site is restored from snapshot {result.snapshot.id}, and its services run"
+    restored = f"the site is restored from snapshot {result.snapshot.id}"
+    services = call_with_retries(lambda: client.get("/services", list[ServiceView]))
+    if stopped := sorted(service.spec["Name"] for service in services if service.stopped_at):
+        return f"{restored}. These services are stopped, as they were: {', '.join(stopped)}. shoal start resumes them"
+    return f"{restored}, and its services run"
 
 
 def take_over(client: Client, args: argparse.Namespace) -> str:

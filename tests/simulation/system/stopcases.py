@@ -249,6 +249,7 @@ async def a_restored_site_keeps_its_stopped_services_and_their_data(user):
     await replace_hosts(user, random.Random(1))
     output = await _succeeds(world, "site", "restore", *SOURCE, TIMEOUT, "--take-over")
     assert "shop_store was stopped" in output
+    assert "stopped, as they were: shop_store, shop_tick." in output.splitlines()[-1], output
     world.is_being_restored = False
     await world.sleep(150)
     assert {found.service for found in world.containers()} == {"shop_web"}
