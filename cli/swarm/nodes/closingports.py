@@ -5,6 +5,7 @@ from importlib import resources
 from typing import Final, NamedTuple
 
 from api.errors import Upstream
+from base.hints import with_sudo
 from base.text import parse_release_series
 from cli import output
 from cli.swarm.nodes.host import Host
@@ -54,7 +55,8 @@ def list_risks(host: Host, checks: Sequence[Check]) -> list[str]:
         except Upstream as error:  # the package would stop there too, so this needs the same confirmation
             lines.append(f"a firewall may close its published ports: {error.message}")
         else:
-            lines += [check.line.format(*line.rpartition("\t")[::2]) for line in printed.splitlines()]
+            rows = (line.rpartition("\t") for line in printed.splitlines())
+            lines += [check.line.format(subject, with_sudo(command)) for subject, _, command in rows]
     return list(map(output.make_printable, dict.fromkeys(lines)))
 
 

@@ -80,7 +80,9 @@ def test_each_check_is_for_the_step_to_its_release(running, offered, names):
 def test_the_plan_of_an_upgrade_lists_the_rules():
     host = Mock(run=Mock(return_value="DOCKER-USER -j DROP\tiptables -D DOCKER-USER -j DROP\n"))
     (line,) = list_risks(host, select_checks("0.10.0", "0.11.0"))
-    assert line.endswith("ports: DOCKER-USER -j DROP. If it is outdated, run there: iptables -D DOCKER-USER -j DROP")
+    assert line.endswith(
+        "ports: DOCKER-USER -j DROP. If it is outdated, run there: sudo iptables -D DOCKER-USER -j DROP"
+    )
     assert host.run.call_args.args[1] == "rules"
 
 
