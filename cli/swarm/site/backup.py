@@ -139,6 +139,9 @@ def _await_backup(client: Client, timeout_s: float) -> str:
         raise Cancelled("the backup was turned off meanwhile")
     if failure := _describe_failure(report):
         raise Upstream(failure)
+    if names := sorted(report.earlier_data):  # whoever gives up a host now would lose the writes since their snapshots
+        commands = "; ".join(f"shoal volume backup {name}" for name in names)
+        raise Upstream(f"the data of {', '.join(names)} was not backed up now. To do that, run: {commands}")
     warn_about(report)
     return output.make_printable(f"made snapshot {report.snapshot} of the site in {report.repository}")
 
@@ -155,9 +158,6 @@ def _describe_failure(report: SiteReport) -> str:
         return f"snapshot {report.snapshot} lacks the build of {', '.join(report.missing_builds)}{reason}"
     if report.data_error:
         return f"the backup lacks the data of {report.data_error}. Hint: {DATA_HINT}"
-    if names := sorted(report.earlier_data):  # whoever gives up a host now would lose the writes since their snapshots
-        commands = "; ".join(f"shoal volume backup {name}" for name in names)
-        return f"the data of {', '.join(names)} was not backed up now. To do that, run: {commands}"
     return ""
 
 
