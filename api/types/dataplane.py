@@ -108,6 +108,8 @@ class OverlayTask(Record, frozen=True, kw_only=True):
     """It has a `version`, and runs without traffic. It is still asked for static files that another version lacks."""
     awaits_listener: bool = False
     """It would serve if its program listened. The tasks of its own service find it among the serving ones."""
+    has_data: bool = False
+    """For the HTTP proxy: a backup or a copy of its data may freeze it."""
 
 
 class OverlayPort(Record, frozen=True, kw_only=True):

@@ -18,6 +18,7 @@ from api.rules.labels import httplabels, publishing
 from api.rules.specs import templates
 from api.types.dataplane import IngressEndpoint, Overlay, OverlayPool, OverlayPort, OverlayService, OverlayTask
 from api.types.labels import DEPLOYED_BY, DNS, MESH, STACK_LABEL
+from api.types.mountsharing import has_writable_data
 from api.types.objects import (
     Attachment,
     NetworkAttachment,
@@ -472,6 +473,7 @@ def _list_overlay_tasks(
                         hostname=_container_hostname(task, node),
                         version=versions.get(task.id, 0),
                         standby=task.id in versions and task.id not in serving,
+                        has_data=is_routed and has_writable_data(task.spec.container_spec.mounts),
                     )
                 )
     return sorted(overlay_tasks, key=lambda task: task.address)

@@ -171,6 +171,21 @@ def test_connections_to_a_new_task_are_reused(run: Run) -> None:
     run(test)
 
 
+def test_no_post_is_sent_on_an_idle_connection_to_a_task_that_may_be_frozen(run: Run) -> None:
+    async def test(node: Node) -> None:
+        shop = service("shop", "shop.test", 2)
+        await node.apply(service("shop", "shop.test"))
+        await node.apply(replace(shop, tasks=[replace(task, has_data=True) for task in shop.tasks]))
+        async with aiohttp.ClientSession(headers={"Host": "shop.test"}) as session:
+            for method in ("GET", "POST", "POST") * 10:
+                earlier = len(node.peers)
+                async with session.request(method, "http://127.0.0.1/") as response:
+                    assert (await response.json())["task"] == 2
+                assert method == "GET" or len(node.peers) > earlier
+
+    run(test)
+
+
 def test_sticky_sessions_last_while_their_task_serves(run: Run) -> None:
     async def visit(node: Node, cookie: str) -> tuple[int, str]:
         async with node.request("http://shop.test/app", Cookie=f"a=b; {cookie}; shoal_task=00") as response:

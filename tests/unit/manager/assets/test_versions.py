@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.objects import Service, Task, UpdateStatus
-from api.types.swarm import UpdateConfig
+from api.types.swarm import ContainerSpec, Mount, TaskSpec, UpdateConfig
 from base.clock import NS
 from manager.dispatcher.networks import NetworkState
 from tests.support import manager_networks as nets
@@ -29,6 +29,13 @@ async def entry_with(labels: dict[str, str], *tasks: dict[str, Any]):
     state = NetworkState()
     state.refresh(store.view(), None)
     return state._services["net/svc"]
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+async def test_the_proxy_learns_which_tasks_write_data(read_only):
+    mount = Mount(type="volume", source="uploads", target="/uploads", read_only=read_only)
+    entry = await entry_with(ROUTE, {"spec": TaskSpec(container_spec=ContainerSpec(mounts=[mount]))})
+    assert [task.has_data for task in entry.tasks] == [not read_only]
 
 
 def marks(entry) -> list[tuple[int, bool]]:

@@ -269,6 +269,12 @@ def is_numbered(backend: str) -> bool:
     return backend[1:].isdecimal()
 
 
+def with_pool(target: str) -> str:
+    """The target's own options come last, and so take precedence."""
+    address, *options = target.split()
+    return " ".join([address, POOL, *options])
+
+
 def backend_with_rules(pool: str) -> str:
     return f"rules-{pool}"
 
@@ -357,7 +363,7 @@ def render_files(
     holds = place_holds(desired, {waiting.BACKEND, *map(waiting.backend_with_checks, checks)})
     for pool, name in backends.items():
         parts += (_BACKEND.format(name=name), desired.rules[pool].text if pool in desired.rules else "")
-        parts += (f"  server {server} {target} {POOL}\n" for server, target in desired.servers[pool].items())
+        parts += (f"  server {server} {with_pool(target)}\n" for server, target in desired.servers[pool].items())
     parts += (_BACKEND.format(name=name) for name in names[len(plain) :])
     return {
         CONFIG: "".join(parts).encode(),

@@ -24,6 +24,9 @@ from worker.engine.networks.httpproxy import policy, secondtry, waiting
 
 TOKEN = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _TASK_NAME = re.compile(r"[A-Za-z0-9_.-]{1,200}")
+_NO_POOL = "pool-max-conn 0"
+"""A freeze can outlast a program's keep-alive timeout. The program then closes its idle connections as soon as it
+wakes, without reading the POSTs that were sent on them meanwhile."""
 
 
 class Cookie(NamedTuple):
@@ -250,7 +253,10 @@ def _add_second_tries(desired: Desired, pool: str, claim: _Claim) -> None:
 
 def _name_server(desired: Desired, task: OverlayTask, route: HttpRoute, options: str = "") -> tuple[str, str]:
     """Returns the server's name and target, and notes the task for the access log and the count of its errors."""
-    name, target = _make_server(task.id, task.address, route.outdated_backends.get(task.id, route.backend), options)
+    backend = route.outdated_backends.get(task.id, route.backend)
+    name, target = _make_server(task.id, task.address, backend, options)
+    if task.has_data and not backend.h2c:  # HTTP/2 says which requests a closing connection has not processed
+        target += f" {_NO_POOL}"
     desired.task_ids[name] = task.id
     if _TASK_NAME.fullmatch(task.name):
         desired.task_names[name] = task.name

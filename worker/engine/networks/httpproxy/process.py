@@ -346,7 +346,7 @@ class HaproxyProcess:
     async def _enable_servers(self, servers: Mapping[tuple[str, str], str]) -> None:
         for key, target in servers.items():
             if key not in self._servers:
-                await self.api.change(f"add server {'/'.join(key)} {target} {config.POOL}", "New server registered")
+                await self.api.change(f"add server {'/'.join(key)} {config.with_pool(target)}", "New server registered")
                 self._servers[key] = False
             if not self._servers[key]:
                 await self.api.change(f"enable server {'/'.join(key)}")
