@@ -7,6 +7,8 @@ nothing in place of either, still differs.
 import json
 import re
 
+from tests.support.clinoise import CANCELLED_REMOVAL
+
 type Json = dict[str, Json] | list[Json] | str | int | float | bool | None
 
 _TIME = r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?(?: ?(?:Z|[+-]\d\d:?\d\d))?(?: (?:UTC|[A-Z]{3}))?"
@@ -15,8 +17,7 @@ _UNITS = r"(?:second|minute|hour|day|week|month|year)s?"
 """Also the long ones: the CLI computes the age of an image from today's date."""
 
 _TEXT: tuple[tuple[re.Pattern[str], str], ...] = (
-    # With --rm the CLI at this API version removes the container itself, and may lose the race with its own end.
-    (re.compile(r'time="\S+" level=error msg="error (?:removing container|getting events).*context canceled"\n'), ""),
+    (CANCELLED_REMOVAL, ""),
     # When docker cp refuses a destination, its archive writer logs this only if it runs before the CLI exits.
     (re.compile(r'time="\S+" level=error msg="Can.t (?:add file|close tar writer).* on closed pipe"\n'), ""),
     (re.compile(_TIME), "<time>"),

@@ -16,6 +16,7 @@ from typing import Any
 from lab.lab import Lab
 from lab.paths import base_environment, newer, program
 from lab.unixhttp import Answer, ask
+from tests.support.clinoise import CANCELLED_REMOVAL
 from tests.support.waiting import DEADLINE_S
 
 
@@ -45,7 +46,7 @@ class Docker:
         done = subprocess.run(
             self.argv(*args), input=stdin, capture_output=True, text=True, env=self.environment(), timeout=timeout_s
         )
-        return Done(done.returncode, done.stdout, done.stderr)
+        return Done(done.returncode, done.stdout, CANCELLED_REMOVAL.sub("", done.stderr))
 
     def ok(self, *args: str, stdin: str = "", timeout_s: float = DEADLINE_S) -> str:
         """Run to the end; fails the test unless the exit status is 0. Returns stdout without the last newline."""
