@@ -81,7 +81,7 @@ export function container(context, id) {
             confirmed(name, {
               async read() {
                 const now = await get(`containers/${id}/json`);
-                return { shown: [now.Id, now.State.StartedAt], now };
+                return { shown: now.Id, now };
               },
               ask: ({ now }, sure) => !asks || sure(`${label} ${name}`, describeStop(now), label),
               async act({ now }) {

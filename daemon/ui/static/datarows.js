@@ -13,6 +13,10 @@ export const usersOf = ({ Slots, NamedBy = [], AnonymousMounts = {} }) => [
   ...Object.keys(AnonymousMounts),
 ];
 
+/** A volume that no service mounts by its name is deleted with its task's container. */
+export const endsWithTask = ({ Slots, NamedBy = [], AnonymousMounts = {} }) =>
+  Slots.length + NamedBy.length === 0 && Object.keys(AnonymousMounts).length > 0;
+
 /** A host's directory or file is known by its path, and an anonymous volume by its place in the container. */
 export function nameOf({ Name, Driver, Path, AnonymousMounts = {} }) {
   const [target] = Object.values(AnonymousMounts);

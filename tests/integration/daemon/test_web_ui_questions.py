@@ -3,7 +3,7 @@
 import pytest
 
 from tests.browser import Browser, serve_web_ui
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 from tests.support.web_ui import HARM, create_service, open_web_ui, swarm_of_one
 
 pytestmark = pytest.mark.root
@@ -174,6 +174,47 @@ async def test_a_stop_is_refused_if_the_stack_has_gained_a_port_or_label_meanwhi
         assert "StoppedAt" not in api.ok("GET", "/services/gain_web")
     finally:
         api.ok("DELETE", "/services/gain_web")
+
+
+async def test_a_stack_s_removal_promises_only_the_volumes_that_stay(api):
+    def list_volumes():
+        return {volume["Name"] for volume in api.ok("GET", "/volumes")["Volumes"]}
+
+    others = list_volumes()
+    mounts = {"Mounts": [*with_volume("kept_rows")["Mounts"], {"Type": "volume", "Target": "/scratch"}]}
+    create_service(api, "kept_db", "true", container=mounts, Labels={"com.docker.stack.namespace": "kept"})
+    async with open_web_ui(api) as tab:
+        await tab.go("service/kept_db")
+        await tab.until_text("1 of 1 tasks running")
+        assert len(list_volumes() - others) == 2
+        await tab.go("stack/kept")
+        await tab.click(".tabs a", "Settings")
+        await tab.click("button", "Remove the stack…")
+        await tab.until_in("dialog", "Anonymous volumes are deleted")
+        text = await tab.run("document.querySelector('dialog').innerText")
+        assert "no further backups: kept_rows on" in text
+        assert "/scratch" not in text
+        await tab.click("dialog button", "Remove")
+        await tab.until("!!document.querySelector('.overview')", DEADLINE_S)
+    until(lambda: list_volumes() - others == {"kept_rows"})
+    api.ok("DELETE", "/volumes/kept_rows")
+
+
+async def test_a_container_is_stopped_although_it_has_restarted_during_the_question(api):
+    body = {"Image": "busybox", "Cmd": ["sleep", "1d"], "StopTimeout": 0}
+    container = api.ok("POST", "/containers/create", body)["Id"]
+    try:
+        api.ok("POST", f"/containers/{container}/start")
+        async with open_web_ui(api) as tab:
+            await tab.go(f"container/{container}")
+            await tab.click("button", "Stop")
+            await tab.until_in("dialog", "Its processes are stopped")
+            api.ok("POST", f"/containers/{container}/restart")
+            await tab.click("dialog button", "Stop")
+            await tab.until_in("main", "Start", without="Stop…")
+        assert not api.inspect(container)["State"]["Running"]
+    finally:
+        api.ok("DELETE", f"/containers/{container}", force=1)
 
 
 async def test_a_prune_removes_only_what_its_dialog_has_listed(api):
