@@ -30,6 +30,8 @@ services:
     init: true
     command: [nc, -ll, -p, "80", -e, sh, -c, 'read request; echo "HTTP/1.0 $$STATUS X"; echo; sleep 0.1']
     environment: {STATUS: "${STATUS}"}
+    deploy:
+      labels: {shoal.port-check: "false"}  # the readiness probe would keep the broken version from visitors
   proxy:
     image: busybox
     init: true
