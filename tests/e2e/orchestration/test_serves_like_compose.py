@@ -46,7 +46,7 @@ services:
     <<: *service
     command: sh /web.sh
     environment: {VERSION: "${VERSION}"}
-    ports: ["8080:80"]
+    ports: ["0.0.0.0:8080:80"]  # a port of a database's image has to name its address
     volumes: ["files:/files", "./web.sh:/web.sh:ro", "./page.sh:/page.sh:ro"]
     depends_on: [db, cache]
     healthcheck: {test: "wget -qO- 127.0.0.1/health", interval: 1s, retries: 3}
