@@ -121,15 +121,14 @@ def test_one_repository_brings_back_the_rows_the_build_and_the_certificate(lab, 
     assert len({snapshot["Swarm"] for snapshot in listed}) == 2, user.report("m2")
 
 
-def test_the_first_guides_site_comes_back_whole_without_a_label(lab, tmp_path):
+def test_the_first_guides_site_comes_back_whole_without_a_backup_label(lab, tmp_path):
     """Deployed on its manager, so that `./uploads` is a directory of that host, and not a volume."""
     user, project = User(lab, tmp_path), tmp_path / "shop"
     assert "shoal.backup" not in "".join(blocks(FIRST_GUIDE, "sh"))
     swarm.form(lab, members=["m1", "w1"])
     files = blocks(FIRST_GUIDE, "sh")[1].partition("shoal deploy")[0]
-    files = files.replace(
-        '    ports: ["8080:80"]\n', '    ports: ["8080:80"]\n    volumes: ["./uploads:/www/uploads"]\n'
-    )
+    uploads = '    volumes: ["./uploads:/www/uploads"]\n    labels: {shoal.share-volumes: "true"}\n'
+    files = files.replace('    ports: ["8080:80"]\n', f'    ports: ["8080:80"]\n{uploads}')
     # A snapshot then lacks one volume of the service.
     files = files.replace('["data:/data"]\n', '["data:/data", "/cache"]\n    labels: {shoal.disposable: /cache}\n')
     lab.run("m1", "sh", "-ec", f"cd {tmp_path}; {files} mkdir uploads; echo photo >uploads/a").check_returncode()
