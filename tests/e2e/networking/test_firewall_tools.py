@@ -200,8 +200,7 @@ def test_routes_are_closed_to_strangers_and_open_to_the_hosts_containers(site, p
     summary = project.deploy("shop")
     assert "https://shop.test" in summary
     for port in (80, 443):
-        hint = f"If it should be, run there: sudo ufw allow {port}"
-        assert f"port {port}/tcp is not open to everyone on m1. {hint}" in summary
+        assert f"port {port}/tcp is not open to everyone on m1. If it should be, run there: ufw allow {port}" in summary
 
     site.docker.ok("network", "create", "--internal", "--subnet=10.97.0.0/24", "inner")
     site.docker.ok("run", "-d", "--name=inner", "--net=inner", "--init", "busybox", "sleep", "1d")
