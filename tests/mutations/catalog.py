@@ -654,7 +654,7 @@ MUTATIONS = (
         new="if False:",
         loses="the rows in an image's volume, when the mount path is corrected",
         test="tests/unit/data/test_paths.py::test_correcting_a_mount_path_does_not_leave_the_rows_in_the_volume_of_the_image[/typo-db]",
-        fails_with="not enough values to unpack",
+        fails_with="count as prepared",
     ),
     Mutation(
         name="a-rollback-returns-to-any-directory",

@@ -50,6 +50,9 @@ def test_correcting_a_mount_path_does_not_leave_the_rows_in_the_volume_of_the_im
     (refusal,) = refusals(swarm, {"/pg/data": "data"}, copy("data", "w1", empty=True), copy("auto", "w1"), name=name)
     assert "is in volume auto, but it would mount volume data" in refusal.text
     assert "mount an external volume with name: auto at /pg/data" in refusal.text
+    found = refusals(swarm, {"/pg/data": "data"}, *filled("data", "auto"), name=name)
+    is_named = any(f"which is the data of s_db at {wrong_path}" in refusal.text for refusal in found)
+    assert is_named, "files that the service has written count as prepared"
     empty = [copy(volume, "w1", empty=True) for volume in ("data", "auto")]
     assert not refusals(swarm, {"/pg/data": "data"}, *empty, name=name)
 
