@@ -62,7 +62,7 @@ def _compare(labs: dict[str, Lab], turns: int, connections: int) -> dict[str, fl
 
 
 def _responds(lab: Lab) -> bool:
-    return any(json.loads(_run(lab, STRANGER, *ECHO, "ask", "1", f"{lab.host('m1').address},{PORT},tcp")))
+    return any(json.loads(_run(lab, STRANGER, *ECHO, "ask", "1", "0", f"{lab.host('m1').address},{PORT},tcp")))
 
 
 def _run(lab: Lab, host: str, *argv: str) -> str:

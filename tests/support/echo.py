@@ -1,13 +1,15 @@
 """A server that tells TCP and UDP clients their address, and its clients. Needs only the standard library.
 
 serve PORT...                         prints a line when it listens
-ask SECONDS ADDRESS,PORT,PROTOCOL...  prints a JSON list: the address that each server has seen, or null
+ask SECONDS SOURCE_PORT ADDRESS,PORT,PROTOCOL...   prints a JSON list: the address that each server has seen, or null.
+                                      The datagrams come from consecutive ports, the first of which is SOURCE_PORT
 watch ADDRESS,PORT,PROTOCOL...        asks until its input ends, and prints the ports that have responded
 hold ADDRESS,PORT,PROTOCOL...         keeps one flow to each. For each line of input, it prints a JSON list: whether
                                       each responds. TCP needs a server that echoes
 flood ADDRESS PORT tcp|udp COUNT [BYTES]   prints a JSON object with the failures and the seconds
 """
 
+import itertools
 import json
 import select
 import selectors
@@ -65,6 +67,12 @@ def ask(address, port, protocol, wait_s, size=1, source_port=0):
             return None
 
 
+def ask_all(wait_s, first_source_port, targets):
+    with ThreadPoolExecutor(len(targets)) as pool:
+        ports = itertools.count(first_source_port)
+        return list(pool.map(lambda target, port: ask(*target, wait_s, source_port=port), targets, ports))
+
+
 def watch(targets):
     print("watching", flush=True)
     reached = set()
@@ -114,8 +122,7 @@ def main(command, *words):
     if command == "serve":
         serve(words)
     elif command == "ask":
-        with ThreadPoolExecutor(len(words)) as pool:
-            print(json.dumps(list(pool.map(lambda text: ask(*text.split(","), float(words[0])), words[1:]))))
+        print(json.dumps(ask_all(float(words[0]), int(words[1]), [text.split(",") for text in words[2:]])))
     elif command == "hold":
         hold([text.split(",") for text in words])
     elif command == "watch":

@@ -4,6 +4,7 @@ m1 has the firewall, w1 is another node, and the registry's host is a stranger. 
 """
 
 import contextlib
+import itertools
 import json
 import subprocess
 from collections.abc import Iterator
@@ -18,6 +19,9 @@ from tests.support.waiting import DEADLINE_S, until
 PROGRAM, CONTAINER, CONTAINER6, HOST_MODE, MESH_HERE, MESH_THERE = PORTS = (7000, 7001, 7002, 7003, 7004, 7005)
 ADDRESS6 = {"m1": "fd00:99::1", "w1": "fd00:99::2", STRANGER: "fd00:99::3"}
 WAIT_S = 2
+SOURCE_PORTS = range(12_000, 32_000, 32)
+"""A block for each `ask`, above the ports of `flood` and below the ephemeral ports, which `watch` uses. A firewall
+accepts a datagram from the port of an earlier flow for 30 s, also if that flow began before the firewall was on."""
 _CURL = ("curl", "-sS", "--fail-with-body", "--unix-socket", "/run/shoal/shoal.sock")
 
 
@@ -44,6 +48,7 @@ class Site:
             if protocol == "tcp" or port < MESH_HERE
         ]
         self.without_firewall = {}
+        self._source_ports = itertools.cycle(SOURCE_PORTS)
 
     def shell(self, host: str, *argv: str) -> str:
         done = self.lab.run(host, *argv, timeout_s=1200)
@@ -59,10 +64,14 @@ class Site:
         if host == "m1":
             hosts.start_in(self.lab.name, self.lab.host(host), (*ECHO, "serve", str(PROGRAM)), env={})
 
+    def command_to_ask(self, targets) -> tuple[str, ...]:
+        words = (",".join(map(str, target)) for target in targets)
+        return (*ECHO, "ask", str(self.wait_s), str(next(self._source_ports)), *words)
+
     def ask(self, targets=None, *, host: str = STRANGER, container: str = "") -> dict:
         """The client's address as each server has seen it, for those that respond."""
         targets = targets or self.targets
-        argv = (*ECHO, "ask", str(self.wait_s), *(",".join(map(str, target)) for target in targets))
+        argv = self.command_to_ask(targets)
         output = self.docker.ok("exec", container, *argv) if container else self.shell(host, *argv)
         return {target: seen for target, seen in zip(targets, json.loads(output), strict=True) if seen}
 
@@ -194,9 +203,9 @@ def check_new_bridge(site: Site) -> None:
         ip link add cable type veth peer name eth0 netns guest; ip link set cable up master uplink
         ip link set uplink up; ip addr add 10.98.0.1/24 dev uplink
         ip -n guest addr add 10.98.0.2/24 dev eth0; ip -n guest link set eth0 up""")  # fmt: skip
-    targets = [f"10.98.0.1,{port},{protocol}" for port in (CONTAINER, HOST_MODE) for protocol in ("tcp", "udp")]
+    targets = [("10.98.0.1", port, protocol) for port in (CONTAINER, HOST_MODE) for protocol in ("tcp", "udp")]
     site.eventually_equal(
-        lambda: json.loads(site.shell("m1", "ip", "netns", "exec", "guest", *ECHO, "ask", str(site.wait_s), *targets)),
+        lambda: json.loads(site.shell("m1", "ip", "netns", "exec", "guest", *site.command_to_ask(targets))),
         ["10.98.0.2", "10.98.0.2", None, None],
     )
     site.shell("m1", "sh", "-ec", "ip netns del guest; ip link del uplink")
