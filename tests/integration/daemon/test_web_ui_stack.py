@@ -53,6 +53,7 @@ LONG_CELLS = """{
   row.querySelector(".ports").append(document.createElement("a"));
   row.querySelector(".ports a").textContent = "www.staging.shop.example.com/admin";
   row.querySelector(".badge").textContent = "The update failed, and was rolled back";
+  row.querySelector(".why").textContent = `update paused due to failure or early termination of task ${"0".repeat(25)}`;
 }"""
 TABLE_FITS = """const table = document.querySelector("table.services");
 table.offsetWidth <= table.parentElement.clientWidth"""
@@ -118,7 +119,9 @@ async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_p
         with serve_web_ui(api.path) as link:
             tab = await browser.open(link)
             await tab.resize(1280, 900)
-            await tab.until_in("table.services", "update paused due")
+            # The row names the paused update as its reason only until the crash loop is detected.
+            await tab.until_in("table.services", "exits with code 3")
+            await tab.until_in("table.services", "update paused at")
             assert await tab.run(f"{{ {LONG_CELLS}; {TABLE_FITS} }}")
             await tab.click(".stacks li.bad a", "shop")
             await tab.until_in("section[aria-label=Problems]", "shop_web")
